@@ -160,7 +160,7 @@ def forwarded_cases(round_name: str) -> Iterator[Case]:
 
 
 def deletion_cases(round_name: str) -> Iterator[Case]:
-    """Deletions by name and by id, of existing and missing topics; each principal has its own topics."""
+    """Yield each principal's DeleteTopics requests, by name and by id, for existing and missing topics."""
     for number, principal in enumerate(PRINCIPALS):
         named = [f"a-by-name-{number}", f"open-by-name-{number}", "orders", "payments", "shared", "a-none", "none"]
         by_id = [f"a-by-id-{number}", f"open-by-id-{number}", "orders", "payments", "shared"]
@@ -256,7 +256,7 @@ def _token_requests(principal: str) -> Iterator[tuple[str, Message, int]]:
 
 
 def direct_cases(round_name: str) -> Iterator[Case]:
-    """Requests sent to the listener directly, where every client is User:ANONYMOUS."""
+    """Yield requests that go to the controller without an Envelope, and so are authorized as User:ANONYMOUS."""
     described = [
         DescribeConfigsResource(resource_type=kind, resource_name=name)
         for kind, name in (

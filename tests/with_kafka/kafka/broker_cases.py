@@ -89,7 +89,7 @@ def registration(
 
 
 def fitted(request: BrokerRegistrationRequestData, version: int) -> BrokerRegistrationRequestData:
-    """The request without the fields that this version does not have."""
+    """Clear a registration request's log directories if `version` lacks that field, and return the request."""
     if version < DIRECTORIES_SINCE:
         request.log_dirs = []
     return request

@@ -99,7 +99,7 @@ UNANSWERED_BY_BROKERS = frozenset({"legacy twice"})
 
 
 def through_broker(group: Iterator[Case]) -> Iterator[Case]:
-    """Yield copies of the cases that are sent through the broker, skipping those in UNANSWERED_BY_BROKERS.
+    """Yield a copy of each case, changed to go through the broker. Skip the cases in UNANSWERED_BY_BROKERS.
 
     If a case has a principal, the client logs in at the broker as that user.
     """

@@ -49,7 +49,7 @@ class WrittenLog:
         return self.path.stat().st_size
 
     def image(self) -> MetadataImage:
-        """The image after all records."""
+        """Replay the whole log, and return the resulting metadata image."""
         image = MetadataImage()
         for batch in iter_batches(self.path.read_bytes()):
             if batch.header.is_control:
@@ -59,7 +59,7 @@ class WrittenLog:
         return image
 
     def comparable_image(self) -> Any:
-        """The image as JSON, with random ids replaced by the names of what they belong to."""
+        """Return the metadata image as JSON, with random ids replaced by stable names such as `topic orders`."""
         image = self.image()
         # ACL ids are replaced by the ACLs' contents, which would hide a duplicate ACL.
         assert len(set(image.acls.values())) == len(image.acls)

@@ -234,7 +234,7 @@ class Questions:
         ]
 
     def _send(self, request: object, response: type) -> object:
-        """Send a request that librdkafka lacks."""
+        """Send a request that librdkafka does not support with pykraft's own client, and return the response."""
 
         async def send() -> object:
             address, security = self._cluster.bootstrap.split(",")[0], ClientSecurity.of_client(java_login("admin"))
@@ -248,7 +248,10 @@ class Questions:
         return {node.id: (node.port, node.rack) for node in nodes}
 
     def _commit(self) -> None:
-        """Commit as a consumer, which keeps looking for the coordinator while Kafka creates `__consumer_offsets`."""
+        """Commit an offset for the group `auditors`.
+
+        A consumer is used because it keeps looking for the coordinator while Kafka creates `__consumer_offsets`.
+        """
         with closing(Consumer({**self._settings("admin"), "group.id": "auditors"})) as consumer:
             consumer.commit(offsets=[TopicPartition("audit", 0, 2)], asynchronous=False)
 

@@ -71,7 +71,10 @@ def is_in_dual_write(facts: ClusterFacts) -> bool:
 
 
 class Cluster:
-    """A quorum and a broker. `makes` names each controller's implementation. With `zookeeper`, it is in dual write."""
+    """A running controller quorum with one broker. With `zookeeper`, the cluster is in dual write.
+
+    `makes` has each controller's implementation: pykraft, or a Kafka version.
+    """
 
     def __init__(self, lab: Lab, makes: Sequence[str], release: str, zookeeper: str | None = None) -> None:
         self.quorum = Quorum(lab, makes, release=release, zookeeper=zookeeper)

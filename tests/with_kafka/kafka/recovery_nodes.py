@@ -174,7 +174,7 @@ class Nodes:
         return self.client.wait_state(self.leader(topic), topic, is_full, "the ISR is full").replica_nodes
 
     def read_from_each_replica(self, topic):
-        """Let each replica lead in turn, and return what it serves."""
+        """Make each replica of `topic` the leader in turn, and return the list of values read from each."""
         replicas = self.wait_in_sync(topic)
         served = []
         for node in replicas:

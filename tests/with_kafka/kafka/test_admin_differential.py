@@ -138,7 +138,7 @@ BARE_GROUPS: Final[Mapping[str, Callable[[], Iterator[Case]]]] = {
 def clusters(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str
 ) -> Iterator[Clusters]:
-    """Controllers with an authorizer and token key, at the highest metadata.version of the release."""
+    """Yield the two compared clusters, with an authorizer, delegation tokens and the release's top metadata.version."""
     version = request.param
     with start(tmp_path_factory.mktemp(version), version, SETTINGS) as clusters:
         yield clusters

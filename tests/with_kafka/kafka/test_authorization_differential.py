@@ -1,4 +1,4 @@
-"""pykraft compared with Apache Kafka's controller with StandardAuthorizer: who may do what, and how a refusal looks."""
+"""Tests that pykraft allows and denies the same requests as Kafka's StandardAuthorizer, with the same responses."""
 
 from __future__ import annotations
 

@@ -113,7 +113,7 @@ def hand_over(ours: str, first: Node, version: str) -> str:
 
 
 def remove(node_id: int, controller: str, version: str) -> None:
-    """Take a voter out with Kafka's tool, and wait until the broker reads the log of the next leader."""
+    """Remove a voter with kafka-metadata-quorum, and wait until another node leads and the broker follows it."""
     directory = uuid_to_text(facts_when([controller], "a controller leads").voters[node_id].replica_directory_id)
     out = ("--controller-id", str(node_id), "--controller-directory-id", directory)
     tools.run(tools.METADATA_QUORUM, "--bootstrap-controller", controller, "remove-controller", *out, version=version)

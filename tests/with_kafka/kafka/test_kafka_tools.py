@@ -465,7 +465,7 @@ def test_the_tools_for_offsets_and_groups_print_the_same_as_with_kafka(sides: To
 
 
 def test_managing_delegation_tokens_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
-    """The tool uses the brokers' SASL listener, so the controller sees a forwarded principal."""
+    """The tool logs in at a broker with SASL, and the broker forwards that principal to the controller."""
     text = "".join(f"{key}={value}\n" for key, value in scram_client("alice", "alice-secret").items())
     alice = ("--bootstrap-server", "{sasl}", "--command-config", sides.file("alice.properties", text))
     tokens, new = ("delegation-tokens", *alice), ("--create", "--max-life-time-period")

@@ -148,7 +148,11 @@ _FEATURES: Final[Mapping[str, Callable[[ToolSides], None]]] = {"3.6.2": features
 
 
 def test_release_specific_commands_print_the_same_as_with_kafka(sides: ToolSides) -> None:
-    """Before 3.7 no tool has --bootstrap-controller. In 4.x more tools have it, and groups have configs."""
+    """Compare the output of tool options and configs that depend on the Kafka release.
+
+    On 3.6, kafka-configs must reject --bootstrap-controller. On 4.x, the test covers that option in more tools, group
+    and client metrics configs, and topic configs that 4.x rejects.
+    """
     same = sides.same
     if sides.version == OF_3_6:
         same("configs", *C, "--describe", "--entity-type", "topics", code=1, contains=["bootstrap-controller"])

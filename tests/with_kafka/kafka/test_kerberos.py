@@ -1,4 +1,4 @@
-"""pykraft's own connections to a ZooKeeper, a broker and a controller that accept only Kerberos."""
+"""Tests that pykraft can connect to a ZooKeeper, a broker and a Kafka controller that accept only Kerberos."""
 
 import json
 from functools import partial

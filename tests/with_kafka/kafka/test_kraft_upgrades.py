@@ -75,7 +75,10 @@ def written(data: Path) -> list[ApiMessageAndVersion]:
 
 
 def record_versions(records: list[ApiMessageAndVersion]) -> dict[str, set[tuple[int, int]]]:
-    """The (level of metadata.version, record version) pairs of the records whose version depends on the level."""
+    """Return the (metadata.version level, record version) pairs in `records`, by record type.
+
+    This covers RegisterBrokerRecord and PartitionRecord, whose versions depend on the level.
+    """
     found: dict[str, set[tuple[int, int]]] = {"RegisterBrokerRecord": set(), "PartitionRecord": set()}
     level = 0
     for message, version in records:

@@ -1,4 +1,4 @@
-"""The jar of `pykraft lab launcher`, under the `java` command line that kafka-server-start.sh builds."""
+"""Tests starting pykraft through the jar from `pykraft lab launcher`, with kafka-server-start.sh's `java` command."""
 
 import os
 import shlex

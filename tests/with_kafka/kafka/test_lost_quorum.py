@@ -96,7 +96,7 @@ class Cluster:
         return facts_when(self.addresses(voters), what, holds)
 
     def produce(self, topic):
-        """Create a topic, and have 200 messages acknowledged."""
+        """Create a topic, produce 200 messages to it, and assert that all are acknowledged."""
         create_topic(self.brokers[4], topic)
         producer, errors = Producer({"bootstrap.servers": self.brokers[4].address, "enable.idempotence": True}), []
         self.sent[topic] = [f"{topic}-{number}".encode() for number in range(200)]

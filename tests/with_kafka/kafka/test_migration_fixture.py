@@ -29,7 +29,7 @@ def start_clients(m):
 def test_a_delayed_leader_and_isr_request_delays_the_first_produce_to_a_new_topic(
     kafka_migration_factory, release, request
 ):
-    """The example of docs/migration-testing.md, which every build runs with 3.9.1."""
+    """Run the example of docs/migration-testing.md on older Kafka releases. Every build runs it on 3.9.1."""
     request.addfinalizer((m := kafka_migration_factory(release=release)).stop)
     m.advance("dual-write")
     m.controller.on("LeaderAndIsr", broker=2, delay_s=5)

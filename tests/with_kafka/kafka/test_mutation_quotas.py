@@ -36,7 +36,7 @@ from tests.with_kafka.kafka.comparison import error_codes
 DEADLINE_S: Final = 30.0
 TIMEOUT_MS: Final = 30_000
 LOW: Final = 0.001
-"""A rate so low that a client over its quota stays over it."""
+"""A controller_mutation_rate so low that a client which exceeds it stays throttled for the rest of the test."""
 CLIENT: Final = "differential"
 """The client id of all requests."""
 THROTTLED: Final = int(ErrorCode.THROTTLING_QUOTA_EXCEEDED)

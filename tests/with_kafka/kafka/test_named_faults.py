@@ -1,6 +1,7 @@
-"""A failed log directory, an empty disk, an added broker and a rolling upgrade, on pykraft and on Apache Kafka.
+"""Compares four faults on pykraft and Kafka: a failed log directory, an empty disk, a new broker, a rolling upgrade.
 
-Each leaves the same kinds of record in the metadata log, and gives a client the same errors. The four share a cluster.
+Each fault must leave the same kinds of record in both metadata logs, and give a client the same errors. The faults are
+injected one after another, into one cluster of each implementation.
 """
 
 import shutil
@@ -28,7 +29,7 @@ OLD, NEW = "3.8.1", "3.9.1"
 DEADLINE_S = 120
 SETTINGS = {"auto.leader.rebalance.enable": "false", "broker.session.timeout.ms": 30_000}
 TOPICS = {"a": [1, 2], "b": [1, 2], "alone-a": [1], "alone-b": [1]}
-"""The replicas of each topic. Broker 1 keeps `a` and `b` in different log directories, and so too the other two."""
+"""The replicas of each topic. Broker 1 keeps `a` and `b` in different log directories, as it does the `alone-` pair."""
 
 
 class Kafka:

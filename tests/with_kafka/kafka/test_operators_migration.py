@@ -35,7 +35,10 @@ from .operators_questions import TIMEOUT_S, Questions
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """Start the brokers, and generate PLAN.toml in the working directory. Only its commands and waits are edited."""
+    """Yield a running cluster, with a PLAN.toml from `pykraft migration plan` in the working directory.
+
+    Only the plan's node commands and waiting periods are adapted for the test.
+    """
     jars.ensure(jars.DEFAULT_VERSION)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("pykraft.migration_tools.orchestrator.behaviour_check.CONFIRM_S", 3.0)

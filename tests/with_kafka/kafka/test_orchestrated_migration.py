@@ -1,4 +1,4 @@
-"""`pykraft migration run` and `rollback` on real brokers and real controllers, whose clients count every message."""
+"""Tests `pykraft migration run` and `rollback` on real nodes, while clients check for lost messages."""
 
 from __future__ import annotations
 

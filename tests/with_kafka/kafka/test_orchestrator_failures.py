@@ -48,7 +48,7 @@ def plan(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def pykraft() -> bool:
-    """Whether the controller is pykraft's."""
+    """Whether the cluster uses pykraft instead of Kafka's controller. A test overrides this by parametrizing it."""
     return False
 
 
@@ -80,7 +80,7 @@ def require_success(process: Process) -> None:
 
 
 def lock_owner(cluster: Cluster) -> int | None:
-    """Return the process id of the orchestrator that holds the lock in ZooKeeper, or None."""
+    """Return the process id of the active orchestrator, from the migration's lock znode, or None if there is none."""
     found = read_tree(cluster.zookeeper.address, ROOT).get(LOCK)
     return None if found is None else int(found.json()["who"].rpartition(" ")[2])
 
@@ -91,7 +91,7 @@ def settings(cluster: Cluster, node_id: int) -> str:
 
 
 def test_a_migration_finishes_if_the_orchestrator_is_killed_at_each_step(cluster: Cluster, plan: Path) -> None:
-    """The orchestrator dies after a node's restart, before recording it. The next one restarts the node once more."""
+    """The orchestrator dies between restarting a node and recording that, so its successor repeats the restart."""
     process, steps = orchestrator(cluster, plan), set[str]()
 
     def kill(node_id: int) -> None:
@@ -131,10 +131,11 @@ def test_a_migration_finishes_if_the_leading_agent_is_killed_at_each_step(cluste
 
 @pytest.mark.parametrize("pykraft", [True])
 def test_a_migration_finishes_if_zookeeper_is_cut_off_in_each_stage(cluster: Cluster, plan: Path) -> None:
-    """The orchestrator and the controller lose ZooKeeper at each stage's first restart, until the lock expires.
+    """Cut the orchestrator and the controller off from ZooKeeper at each stage's first node restart.
 
-    The controller is pykraft, because Kafka's may stall after that: see "Resume after an interruption" in
-    docs/migration.md.
+    The outage lasts until the orchestrator's session expires, which removes the lock znode that keeps other
+    orchestrators out. No further node may restart meanwhile. The controller is pykraft, because Kafka's may stall after
+    such an outage: see "Resume after an interruption" in docs/migration.md.
     """
     is_cut = threading.Event()
 

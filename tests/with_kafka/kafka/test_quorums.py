@@ -59,7 +59,7 @@ def test_repeatedly_killing_the_quorum_leader_loses_no_topic_or_message(
 def test_a_mixed_quorum_is_upgraded_from_kraft_version_0_to_1(
     leader: str, tmp_path: Path, kafka_class_path: str
 ) -> None:
-    """The quorum has pykraft's and Kafka's controllers. Either may lead during the upgrade and afterwards."""
+    """`leader` says whether pykraft or Kafka leads during the upgrade. Afterwards, each must be able to lead."""
     jars.ensure(DYNAMIC)
     with Lab(tmp_path, DYNAMIC) as lab:
         cluster = Cluster(lab, (PYKRAFT, DYNAMIC, DYNAMIC), "4.1")
@@ -81,7 +81,7 @@ def test_a_mixed_quorum_is_upgraded_from_kraft_version_0_to_1(
 def test_dual_write_continues_when_leadership_moves_between_pykraft_and_kafka(
     tmp_path: Path, kafka_class_path: str
 ) -> None:
-    """The migration goes from pykraft's controllers to Kafka's and back."""
+    """After the leader changes, ZooKeeper must match the log, and the broker must have kept its epoch."""
     with Lab(tmp_path, "3.9.1") as lab:
         zookeeper = lab.zookeeper().address
         cluster = Cluster(lab, (PYKRAFT, PYKRAFT, "3.9.1"), "3.9-IV0", zookeeper)

@@ -1,4 +1,4 @@
-"""Follows the steps that `log recover` prints on Apache Kafka's nodes, and looks for every acknowledged message."""
+"""Recovers Apache Kafka's nodes with the steps that `log recover` prints, and checks that no message is lost."""
 
 import json
 import os
@@ -232,7 +232,7 @@ def test_recovery_keeps_the_intact_copy_of_a_replica_that_was_moving_between_log
 
 @pytest.mark.nightly
 def test_recovery_of_combined_broker_and_controller_nodes_keeps_all_messages(tmp_path, kafka_class_path, capsys):
-    """Node 2 loses its metadata log, and node 3 everything."""
+    """All three nodes are killed. Node 2 then loses its metadata log, and node 3 its whole data directory."""
     cluster_id, ports = new_cluster_id(), {each: (free_port(), free_port()) for each in (1, 2, 3)}
     client = PlainClient({each: port for each, (port, _) in ports.items()})
     with Lab(tmp_path, "3.9.1") as lab:
@@ -268,7 +268,7 @@ def test_recovery_of_combined_broker_and_controller_nodes_keeps_all_messages(tmp
 
 @pytest.mark.nightly
 def test_recovery_during_a_migration_keeps_all_messages(tmp_path, kafka_class_path, capsys):
-    """The migration continues from a recovered log that is as recent as ZooKeeper. An older log needs a rollback."""
+    """Recovery from a log as recent as ZooKeeper resumes the migration. An older log requires a rollback."""
     with Lab(tmp_path, "3.9.1") as lab:
         zookeeper, port = lab.zookeeper().address, free_port()
         broker = lab.zk_broker(1, zookeeper, controllers=f"3000@{HOST}:{port}", extra=QUICK)

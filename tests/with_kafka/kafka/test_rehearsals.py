@@ -1,4 +1,4 @@
-"""`pykraft migration rehearse` with the dumps of large clusters."""
+"""Tests that `pykraft migration rehearse` completes on the ZooKeeper dumps of large clusters."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A migrated cluster survives a controller killed at any moment, an unavailable ZooKeeper, an expired session.
+"""A migrating cluster survives controller crashes, a ZooKeeper outage and an expired ZooKeeper session.
 
-One cluster serves all tests of this module: two real brokers, a real ZooKeeper, clients that count every message.
+The tests share one cluster: two real brokers, a real ZooKeeper, and clients that check for lost messages.
 """
 
 from __future__ import annotations
@@ -181,7 +181,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> 
 
 
 def test_a_controller_killed_in_every_migration_state_still_reaches_dual_write(cluster: Cluster) -> None:
-    """The controller's first crash happens when the second broker has registered."""
+    """The controller kills itself at each of MOMENTS in turn, starting once the second broker has registered."""
     process = cluster.controller.process
     epoch = cluster.zookeeper_epoch()
     for moment, following in zip(MOMENTS, (*MOMENTS[1:], None), strict=True):

@@ -43,7 +43,7 @@ until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.2)
 
 @dataclass
 class Cluster:
-    """A cluster whose brokers change their mode, and every topic that was created in it, with its id."""
+    """A two-broker cluster that tests migrate and roll back. `topics` maps each created topic's name to its id."""
 
     lab: Lab
     zookeeper: Node
@@ -295,10 +295,10 @@ def test_a_rollback_with_one_broker_in_migration_mode_keeps_all_topics(cluster: 
 
 
 def test_a_rollback_from_dual_write_keeps_all_topics(cluster: Cluster, pykraft: Command) -> None:
-    """Restarts raise the KRaft epoch above ZooKeeper's controller epoch.
+    """The controller is first restarted several times, to raise its KRaft epoch above ZooKeeper's controller epoch.
 
-    That matters because a ZooKeeper-mode controller elects no leader for a partition whose state has a higher epoch
-    than its own.
+    That puts the rollback at risk: a ZooKeeper-mode controller elects no leader for a partition whose state has a
+    higher controller epoch than its own.
     """
     cluster.fresh_controller()
     for _ in range(RESTARTS):
@@ -322,7 +322,7 @@ def test_a_rollback_from_dual_write_keeps_all_topics(cluster: Cluster, pykraft: 
 def test_c67_a_new_migration_does_not_start_from_the_leftovers_of_a_rolled_back_one(
     cluster: Cluster, pykraft: Command
 ) -> None:
-    """The test covers three forms of KAFKA-17146. In none of them does the controller change ZooKeeper."""
+    """The controller must not take over ZooKeeper if the old metadata log, /migration or both remain (KAFKA-17146)."""
     code, printed = pykraft("migration", "preflight", "--zookeeper", cluster.zookeeper.address)
     assert code == 1
     assert "BLOCKER stale-migration: /migration" in printed
@@ -352,7 +352,7 @@ def test_c67_a_new_migration_does_not_start_from_the_leftovers_of_a_rolled_back_
 
 
 def test_a_rollback_with_a_broker_in_kraft_mode_keeps_all_topics(cluster: Cluster, pykraft: Command) -> None:
-    """This second migration copies ZooKeeper again, so its log has the topics created since the first rollback."""
+    """An earlier test has rolled this cluster back, so the migration must also copy the topics created since then."""
     cluster.fresh_controller()
     cluster.zk_mode(0, 1, migrating=True)
     pykraft.wait_stage("dual-write")
@@ -413,7 +413,7 @@ def test_a_rolled_back_cluster_is_migrated_again_and_finalized_without_loss(clus
 
 
 def test_status_works_with_apache_kafkas_own_controller(lab: Lab, capsys: pytest.CaptureFixture[str]) -> None:
-    """The command reads the controller's metadata log as an anonymous observer."""
+    """`pykraft migration status` reads the controller's metadata log as an anonymous observer."""
     zookeeper = lab.zookeeper()
     lab.zk_broker(0, zookeeper.address)
     assert main.main(["migration", "preflight", "--zookeeper", zookeeper.address]) == 0

@@ -1,4 +1,4 @@
-"""Real brokers and Kafka's tools at a controller whose listener has TLS, SASL or both."""
+"""Tests that real brokers and Kafka's tools can use a pykraft controller whose listener has TLS, SASL or both."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def with_tokens(folder: Path) -> tuple[dict[str, object], dict[str, object]]:
 
 
 def format_with_scram(folder: Path, cluster_id: str, version: str) -> Path:
-    """A data directory that kafka-storage has formatted, with a user in it."""
+    """Format a controller's data directory with kafka-storage, adding the SCRAM user `broker`, and return its path."""
     data = folder / "formatted"
     properties = folder / "controller.properties"
     properties.write_text(

@@ -71,7 +71,7 @@ def migrate(folder: Path) -> str | None:
 
 
 class ShortMigration:
-    """Two ZooKeeper-mode brokers with clients of Java and of librdkafka, which pykraft takes over."""
+    """One migration of two ZooKeeper-mode brokers to a pykraft controller, while Java and librdkafka clients run."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab

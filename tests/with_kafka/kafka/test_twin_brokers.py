@@ -93,7 +93,10 @@ def apply(m, kind, *arguments):
 
 
 def observe(m, since):
-    """Return each partition's leader, ISR and replicas, the fenced brokers, and the errors of brokers."""
+    """Return each partition's leader, ISR and replicas, the fenced broker ids, and the brokers' error codes.
+
+    The codes are from their responses to the controller's requests after the journal mark `since`.
+    """
     image = m.controller.read(lambda image: image)
     partitions = {
         (name, number): (state.leader, sorted(state.isr), state.replicas)

@@ -43,7 +43,10 @@ def plan(tmp_path):
 
 @pytest.fixture
 def cluster(tmp_path, plan, released):
-    """A cluster in dual write whose controller has just been upgraded. Its clients count every message."""
+    """Yield a cluster that an earlier pykraft release took to dual write, and whose controller now runs this code.
+
+    After the test, assert that no message was lost.
+    """
     with orchestrated(tmp_path / "lab", Path(plan), pykraft=True) as cluster:
         workload, process = cluster.start_clients(), cluster.nodes.controllers[FIRST_CONTROLLER].process
         todays = process.command

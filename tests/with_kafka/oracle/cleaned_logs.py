@@ -208,8 +208,9 @@ class History:
         self._show()
 
     def _copy(self):
-        """Replace the log with a copy as a new follower would fetch it, unless `is_on_request` or
-        `lacks_timestamps`.
+        """Replace the log with the copy that a new follower would fetch.
+
+        Histories with on-demand cleaning or missing timestamps skip this step.
         """
         if self.is_on_request or self.lacks_timestamps:
             return

@@ -35,7 +35,10 @@ JUNIT: Final = "org.junit.platform.console.ConsoleLauncher"
 REPEATED_MAX: Final = 10
 """Failed tests are retried only if there are at most this many, as in Kafka's own build (its Jenkinsfile)."""
 CAUGHT_DEFECT: Final = "(caught defect)"
-"""The name of a pseudo-test that fails in each Java test class of a run in which pykraft logged an internal error."""
+"""The name of a pseudo-test that fails if pykraft logs an internal error.
+
+It is added to each Java test class that shared the affected JVM.
+"""
 DEFECTS_FILE: Final = "caught-defects.txt"
 _METHOD: Final = re.compile(r"^unique-id: .*\[(?:method|test-template):([^]]+)]", re.MULTILINE)
 

@@ -9,7 +9,7 @@ from pykraft.migration_tools.links import Link
 BROKERS = ("broker-1", "broker-2")
 ZOOKEEPER = "zookeeper"
 DESK = "desk"
-"""The operator's host."""
+"""The name of the host on which the operator runs pykraft's migration commands."""
 AUTHENTICATIONS = {
     "missing-right": ("certificates", "sasl", "kerberos"),
     "untrusted-certificate": ("certificates",),

@@ -80,7 +80,7 @@ class Site:
         return process
 
     def start(self, *hosts):
-        """Start nodes, and wait until each listens or has ended."""
+        """Start the nodes on `hosts`, and wait until each has opened its port or exited. A timeout is not an error."""
 
         def has_started(host):
             return is_open(self._settings.port(host)) or not self._processes[host].running
