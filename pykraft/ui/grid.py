@@ -50,7 +50,8 @@ SQUARES_PARTITIONS_MAX: Final = 300
 class Cluster(NamedTuple):
     """The cluster state that the partition grid shows.
 
-    The grid underlines the replicas that `delta` changed. `states` maps each broker id to a state such as fenced.
+    The grid underlines all replicas of the partitions that `delta` changed. `states` maps each broker id to a state
+    such as fenced.
     """
 
     image: MetadataImage
