@@ -77,7 +77,7 @@ DOCUMENTED: Final = {
 """The public members of partly public classes, as documented in docs/library.md and docs/reference/stability.md."""
 
 FOR_COMMANDS: Final = (".broker_gate", "Quorum.of")
-"""Members that are not public despite having no leading underscore. Only pykraft's own commands use them."""
+"""Members that are not public despite having no leading underscore. They are for pykraft's own code."""
 
 
 def listing() -> Listing:
