@@ -28,7 +28,8 @@ def run_step(path, tier, command):
     outcomes = {each.outcome for each in results.read(path)[before:]}
     has_failed = code != 0 and (tier, code) != ("pytest", PYTEST_SELECTED_NOTHING)
     text = shlex.join(each for each in command if not each.startswith("--record="))
-    if has_failed and FAILED not in outcomes:
+    is_recorded = tier != "lint" and FAILED in outcomes  # What appears during a linter's run is another step's.
+    if has_failed and not is_recorded:
         results.append(path, Result(tier, f"{tier}, with exit code {code}", FAILED, begun_s, time.time(), text))
     elif tier == "lint":
         results.append(path, Result(tier, text, PASSED, begun_s, time.time()))
