@@ -1,6 +1,6 @@
-"""The handlers of the client APIs, the parts of a broker, and the decorators that register them.
+"""The registry of a broker's client API handlers and components, with the decorators that register them.
 
-The module `pykraft.broker.apis.produce` handles PRODUCE; it is imported with the first such request.
+A handler's module is imported on demand, for example `pykraft.broker.apis.produce` at the first Produce request.
 """
 
 from __future__ import annotations
