@@ -1,9 +1,9 @@
 """Explains why an input record is missing from the application's output, or appears there repeatedly. Does no IO.
 
-Either a missing record was never fetched, or its result was never written, or its result was written and then lost. The
-methods of `Tracer` that test the explanations are defined in the order in which they are tried. Requests do not show
-why an application wrote no result, so in that case the evidence lists nearby restarts and rebalances instead of a
-cause.
+A record's *result* is the output that the application produces for it. Either a missing record was never fetched, or
+its result was never written, or its result was written and then lost. The methods of `Tracer` that test the
+explanations are defined in the order in which they are tried. Requests do not show why an application wrote no result,
+so in that case the evidence lists nearby restarts and rebalances instead of a cause.
 """
 
 from __future__ import annotations
@@ -78,7 +78,10 @@ class Tracer:
         return stored.difference(self._output.topics)
 
     def _written_and_lost(self, record: Input) -> Evidence | None:
-        """Return evidence if the record's result was written and then lost, as by a truncation after acks=1."""
+        """Return evidence if the application's output for an input record was written to Kafka and then lost.
+
+        For example, a log truncation can remove output that was written with acks=1.
+        """
         lost = self._fate_of_result(record, "lost")
         return lost and self._following(lost, "missing", record, "the result of {records} was written, and then lost")
 
@@ -91,12 +94,12 @@ class Tracer:
         return None
 
     def _write_failed(self, record: Input) -> Evidence | None:
-        """Return evidence if the producer gave up on the record's result, as after an error with retries=0."""
+        """Return evidence if the application gave up on writing its output for an input record, as with retries=0."""
         failed = self._fate_of_result(record, "abandoned")
         return failed and self._following(failed, "missing", record, "the write of the result of {records} failed")
 
     def _aborted(self, record: Input) -> Evidence | None:
-        """Return evidence if the record's result was written only in transactions that did not commit."""
+        """Return evidence if the output for an input record was written only in transactions that did not commit."""
         results = self._results(record)
         if not results or any(writes.counts(attempt) for writes, attempt in results):
             return None
