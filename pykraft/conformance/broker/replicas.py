@@ -123,7 +123,10 @@ async def lagging(partitions: Sequence[Topic]) -> Request:
 
 
 async def remove_peer(partitions: Sequence[Topic]) -> None:
-    """Have the controller take the peer out of the ISRs. It stays out until `catch_up`."""
+    """Fence the follower broker PEER_ID and stop its replication, so that it leaves the partitions' ISRs.
+
+    A record is then written to each partition. The follower stays out of the ISRs until `catch_up` is called.
+    """
     cluster = partitions[0].broker.cluster
     cluster.replicate(is_enabled=False)
     await cluster.fence_peer()

@@ -1,6 +1,7 @@
-"""The fields in which the schema allows null, Kafka never sends it, and a real client rejects it.
+"""Detects null response fields that a real client library rejects, although the schema allows null.
 
-In all other fields, null counts as empty.
+Kafka sends null in these fields only for a partition with an error. In other fields, the comparison treats null as
+equal to an empty value.
 """
 
 from __future__ import annotations

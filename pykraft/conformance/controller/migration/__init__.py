@@ -1,6 +1,7 @@
 """C-MIG: the migration from ZooKeeper (KIP-866).
 
-A cluster migrates only once, so all cases are steps of one migration. Each step after the takeover stands alone.
+A cluster migrates only once, so all cases are steps of one migration. Once the controller has taken over ZooKeeper, the
+remaining steps are independent of each other.
 """
 
 from importlib import import_module
