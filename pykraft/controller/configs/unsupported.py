@@ -1,4 +1,4 @@
-"""Configs that are in the log and that the release does not have any more, such as message.format.version in 4.0.
+"""Removes configs that the emulated release does not support from the image, such as message.format.version in 4.0.
 
 Source: metadata/.../controller/ConfigurationControlManager.java, replay, and DefaultSupportedConfigChecker.java.
 """
