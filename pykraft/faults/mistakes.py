@@ -1,7 +1,7 @@
-"""Explains the mistakes that a test makes in a call: a wrong name, a wrong form, or a wait that blocks an event loop.
+"""Explains mistakes in calls to the test API: a wrong name, a wrong argument type, or blocking the event loop.
 
-Arguments are examined only after a call has failed, so whatever works stays accepted. An exception that has passed
-through the user's own code, such as a callback or the method of a subclass, is never replaced.
+Arguments are examined only after a call has failed, so these checks do not reject a call that works. An exception that
+has passed through the user's own code, such as a callback or the method of a subclass, is never replaced.
 """
 
 from __future__ import annotations
