@@ -1,8 +1,8 @@
-"""The gate: the one place that every message passes on its way in or out.
+"""`Gate`, the hook through which fault rules and journals intercept a node's messages.
 
-Requests on the listener, requests that this node sends to brokers, operations on ZooKeeper and on the disk: all of
-them go through `Gate.pass_on`. Interceptors can see a message, delay it, change it or its response, reject it, or never
-respond. No other part of pykraft does any of this.
+The messages include incoming requests, the requests that a controller sends to brokers, and ZooKeeper and disk
+operations. An interceptor can observe a message, delay it, change it or its response, reject it, or withhold the
+response.
 """
 
 from __future__ import annotations
