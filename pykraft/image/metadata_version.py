@@ -1,7 +1,7 @@
 """metadata.version: its levels, their names and what each one switches on.
 
-Source: server-common/.../server/common/MetadataVersion.java (Kafka 3.9; from 3.9-IV0 on that of 4.4, since later
-releases gave the levels that 3.9 had as unstable ones another meaning).
+Source: server-common/.../server/common/MetadataVersion.java (Kafka 3.9). The levels from 3.9-IV0 on follow Kafka 4.4,
+because later releases redefined the levels that were unstable in 3.9.
 """
 
 from __future__ import annotations
