@@ -1,7 +1,7 @@
 """Decodes batches that another implementation has written, and notes where they differ from Kafka's.
 
-`pykraft.log.batch` accepts only what Kafka writes, which keeps it fast. This reader goes on wherever the values can be
-found. Source of what Kafka accepts: RecordsIterator.readBatch and readRecord.
+`pykraft.log.batch` accepts only what Kafka writes, which keeps it fast. This decoder tolerates deviations as long as it
+can still extract the record values. Source of what Kafka accepts: RecordsIterator.readBatch and readRecord.
 """
 
 from __future__ import annotations
