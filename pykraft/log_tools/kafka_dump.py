@@ -1,7 +1,7 @@
-"""The text of kafka-dump-log with --cluster-metadata-decoder, as any release of Kafka prints it.
+"""Reproduces the output of `kafka-dump-log --cluster-metadata-decoder` for a given Kafka release.
 
-Source: core/.../tools/DumpLogSegments.scala (`dumpLog`). Releases differ in the records they know and in what they
-say of control records. Where Kafka's tool dies of an exception the text ends at the same place.
+Source: core/.../tools/DumpLogSegments.scala (`dumpLog`). Releases differ in the records they know and in how they print
+control records. If Kafka's tool would fail with an exception, the output ends at the same point.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Replays a log once, in steps that keep every change apart and know the offsets of their records.
+"""Replays a metadata log in one pass, yielding each change as a separate step with its record's offset.
 
-A controller writes several operations in one batch. The changes of a whole batch would hide a partition that lost and
-regained its leader in it, so each record is a step. Only a new topic and a transaction are one step each.
+A controller writes several operations in one batch. Comparing the state before and after a batch would miss a partition
+that lost and regained its leader within the batch, so each record is a step. The records of a topic's creation, or of a
+transaction, form a single step.
 """
 
 from __future__ import annotations

@@ -1,12 +1,14 @@
-"""`pykraft log survey` and `log recover`: a new quorum from what is left of one that has lost its majority.
+"""`pykraft log survey` and `log recover`: rebuild a controller quorum that has lost its majority.
 
-A recovery has four stages, so that a wrong choice of a leader costs no message:
+A recovery has four stages, designed so that no message is lost even if the wrong partition leader is chosen:
 
-1. Survey. `data_directories` reads each disk into the values of `survey`, which `survey_file` carries between hosts.
-2. Decide. `repairs` makes a `plan` from these values, without IO. For each partition, `leaders` chooses a copy, and
-   `placement` says which other copies stay and what is saved.
+1. Survey. `data_directories` reads each disk into the data types of `survey`. `survey_file` stores this data for
+   transfer between hosts.
+2. Decide. `repairs` makes a `plan` from the surveys, without IO. For each partition, `leaders` chooses a copy, and
+   `placement` decides which other copies are kept and what is backed up.
 3. Check. `check` verifies the plan against the surveys, and uses no code of stage 2.
-4. Write. `new_log` writes the directory, `commands` turns the plan into shell commands, and `instructions` into words.
+4. Write. `new_log` writes the directory, `commands` turns the plan into shell commands, and `instructions` explains it
+   to the operator.
 
 To see that no message is lost, read `survey`, `check` and `commands`.
 """

@@ -1,14 +1,16 @@
-"""Verifies that a plan loses no message; no IO.
+"""Verifies that a recovery plan loses no message; no IO.
 
-This module must not use the code that decides. It reads the surveys, the retention settings, the plan, and the image
-that results from the plan's records. For each partition it verifies:
+This module must not use the code that creates the plan. It reads the surveys, the retention settings, the plan, and the
+image that results from the plan's records. For each partition it verifies:
 
-1. Each message of each copy is served by the leader, or is saved, or a confirmed setting explains its absence.
+1. Each message of each copy is served by the leader, or is backed up, or a confirmed setting explains its absence.
 2. Each broker in the ISR or the ELR serves what the leader serves.
-3. Each other replica that stays will do so once it has fetched. A follower fetches nothing before its own end.
+3. Each other replica that is kept will match the leader after fetching. Fetching fills no gap before the follower's log
+   end offset.
 4. Kafka loads exactly the copies that were compared, and as they were surveyed.
 
-In 2 and 3, a gap that only an assumed setting or age explains is allowed if the leader's segment is saved.
+Checks 2 and 3 allow a gap whose explanation depends on an assumed retention setting or message age, provided that the
+leader's segment for that gap is backed up.
 """
 
 from __future__ import annotations

@@ -2,19 +2,19 @@
 
 A difference does not count if a checkpoint, retention or compaction explains it. A missing file explains nothing.
 
-Each reason needs its evidence:
+Below, "the replica" is the copy that lacks the messages. Each explanation requires evidence:
 
 - Deletion: the messages are before the offset in a `log-start-offset-checkpoint`.
-- Retention by time: they are before the replica's start, and their segment has expired. If that segment reaches into
-  the replica, both its first message and the replica's have expired.
+- Retention by time: they are before the replica's start, and their segment has expired. If that segment overlaps the
+  replica's log, it is enough that the segment's first message and the replica's first message have expired.
 - Retention by size: they are before the replica's start, and the replica still has `retention.bytes`.
 - Tiered storage: as for retention, with `local.retention.ms` and `local.retention.bytes`.
 - Compaction: the hole is inside a segment of a compacted topic. A hole between two cleaned segments could also be a
-  lost file, so the replica stays, but the other copy's segment is saved.
+  lost file, so the replica is kept, but the other copy's segment is backed up.
 
 If replicas have rolled their segments at different offsets, the age of the missing messages may be unknown. The replica
-then stays if the other replica's segment begins with an expired message, and its own `leader-epoch-checkpoint` shows
-that Kafka has moved its start. That segment is saved.
+is then kept if the other copy's segment begins with an expired message, and the replica's `leader-epoch-checkpoint`
+shows that Kafka has advanced the log start offset. The other copy's segment is backed up.
 """
 
 from __future__ import annotations

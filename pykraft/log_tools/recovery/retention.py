@@ -4,8 +4,9 @@ A broker's static settings are not in the metadata log. Even its own properties 
 applies, because `--override` can add settings. So each replica gets three estimates; see `Retentions`.
 
 Without a properties file, Kafka's default retention counts only in the choice of the leader. A replica that lacks
-expired segments then leads if no complete replica has the newest messages. Otherwise it is saved whole and fetched
-again. With an UNCONFIRMED file, the choice of the leader allows for both the file's settings and Kafka's default.
+expired segments then leads if no complete replica has the newest messages. Otherwise that replica is backed up entirely
+and fetched again. If the properties file cannot be verified (`ConfigFile.UNCONFIRMED`), the choice of the leader allows
+for both the file's settings and Kafka's default.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Makes the records of an excerpt replayable, although they concern brokers, topics and partitions that it lacks.
+"""Makes an incomplete log dump (an excerpt) replayable, even if it refers to unknown brokers, topics or partitions.
 
-Brokers and topics get stand-ins in a snapshot before the excerpt. A partition appears with the record after which its
-leader and its ISR are known. Any other record that does not fit is left out of the log.
+Unknown brokers and topics get placeholder records in a snapshot that precedes the excerpt. An unknown partition is
+created as soon as the records have revealed its leader and ISR. Other records that cannot be applied are left out.
 """
 
 from __future__ import annotations
