@@ -1,6 +1,7 @@
 """Finds the problems that Kafka's controller would cause with a committed change. Pure.
 
-The planner and the propagator cannot find these, because they get changes that are already merged.
+Each change is examined at its commit. The code that plans ZooKeeper writes and broker requests cannot detect these
+problems, because it may see several changes merged into one.
 """
 
 from __future__ import annotations

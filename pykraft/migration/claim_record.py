@@ -14,12 +14,14 @@ The claim's transaction creates the znode, and `pykraft migration rollback` dele
 
 A manual rollback can leave the znode in place, because it is valid only while both of these hold:
 
-- No other claim has followed. `/controller` has its id, epoch and timestamp or, if `/controller` is missing,
-  `/controller_epoch` has its value. A claim that does not write the znode, such as Kafka's, therefore invalidates it.
+- No other claim has followed. `/controller` has the stored controller id, epoch and timestamp or, if `/controller` is
+  missing, `/controller_epoch` equals `zk_controller_epoch`. A claim that does not write the znode, such as Kafka's,
+  therefore invalidates it.
 - `/migration` names `claimant` or `previous`.
 
-A log that begins after the stored record may have deleted it. Such a log passes unless its first record is older than
-the stored one. A first record of a later epoch was dated by another host's clock, and may be older by up to a day.
+If a log starts after the stored record's offset, retention may have deleted that record. Such a log is accepted unless
+its first record is older than the stored record. If the first record has a later epoch, its timestamp may come from
+another host's clock, so up to a day of clock skew is tolerated.
 """
 
 from __future__ import annotations

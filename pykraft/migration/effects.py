@@ -1,7 +1,8 @@
 """The effects that the migration driver returns.
 
-A job is work on ZooKeeper that takes time; one runs at a time. Its docstring ends with the event that is its result.
-That event has the job's number, so that the driver can ignore the result of a cancelled job.
+A *job* is an effect that works on ZooKeeper in the background. One job runs at a time, and reports its result to the
+driver as an event, which the job class's docstring names. That event has the job's number, so that the driver can
+ignore the result of a cancelled job.
 """
 
 from __future__ import annotations

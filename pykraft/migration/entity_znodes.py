@@ -1,9 +1,9 @@
 """Groups the znodes of users, client ids and addresses by entity, and says what a starting broker reads from them.
 
-Kafka's tools escape a name in one way, but a broker decodes any spelling: `alice@example.com` and
-`alice%40example.com` are one user. The broker reads all znodes in no fixed order, and each replaces what the one before
-has set for that entity. Quotas are the exception if the *user's* name is spelled otherwise: they never apply, because
-the broker looks them up by the escaped name.
+Kafka's tools escape a name in one way, but a broker decodes any spelling: `alice@example.com` and `alice%40example.com`
+are one user. The broker reads all znodes in no fixed order, and each replaces what the one before has set for that
+entity. However, quotas have no effect if the *user's* name has a non-standard escaping, because the broker looks quotas
+up by the standard escaped name.
 Sources: core kafka.server.ZkConfigManager.startup, ConfigHandler.scala, ClientQuotaManager.scala (Kafka 3.9).
 """
 

@@ -4,11 +4,12 @@ A ZooKeeper-mode broker reads a topic's config from ZooKeeper when it creates a 
 log gets the wrong one. If ZooKeeper does not respond, the broker blocks, and applies no further request. So a change
 that adds a topic, a partition or a replica is held until both of these are true:
 
-* ZooKeeper has every config and every deletion of these topic names that was committed up to the change.
+* ZooKeeper has all config changes and deletions that were committed for the affected topic names, up to this change.
 * ZooKeeper has responded since the change.
 
-The write of the change proves both. If that write is slow, as when a test holds it with a rule, a read can prove the
-second. Brokers get all changes in order, so everything from the oldest held change on waits, full metadata included.
+Both conditions hold once the change has been written to ZooKeeper. If that write is slow, for example because of a
+fault rule, a response to a read satisfies the second condition. Brokers get changes in order, so a held change also
+delays later changes and full metadata updates.
 """
 
 from __future__ import annotations

@@ -10,24 +10,27 @@ and `/pykraft-claiming-log` in one round trip. Unless the operator has accepted 
 3. `/pykraft-claiming-log` is valid, and the log lacks the record that this znode stores for that leader.
 4. That znode is not valid, and the log began that leader's epoch after the last write to `/migration`.
 
-Check 4 needs two times from one controller's clock. It takes the timestamp in `/controller`, and adds the time between
-the last writes of `/controller` and `/migration`, which ZooKeeper's clock has measured. A log therefore passes if a
-controller went on writing it under a lost log's claim, after an accepted loss.
+Check 4 must compare two times on the same controller's clock. So it computes the time of the last write to `/migration`
+as the timestamp in `/controller`, plus the interval between the last writes of the two znodes, as measured by
+ZooKeeper. This lets a log pass if, after an accepted data loss, its controller continued dual write under the lost
+log's claim.
 
 Invariants:
 
 * `LogGuard` knows the log as it was at the last leader change, and ZooKeeper as it was at the last read before the
   claim. Only the stored refusals are kept current after that.
-* Offsets, epochs and stored refusals are checked after every claim. The identity of the log is checked by the record
-  of the claim that `/migration` has, and by the timestamp in `/controller` only if there is no such record.
+* Offsets, epochs and stored refusals are checked after every claim. The identity of the log is checked against
+  `/pykraft-claiming-log` if that znode has a record for the leader named in `/migration`, and otherwise against the
+  timestamp in `/controller`.
 * All checks pass once the operator has accepted data loss.
-* A refusal is stored only on evidence that the log is another one, never because a znode cannot be read.
+* A refusal is stored only on evidence that ZooKeeper was written from a different log, never because a znode cannot be
+  read.
 * Each read of ZooKeeper allows one attempt to store a refusal, so a refusal is reported even if it cannot be stored.
 
 `pykraft migration status` repeats these checks on the log that it fetches, which begins at the newest snapshot. A
 refused log can lead with the same controller id and epoch as the last claim, so the status also fetches the records at
-the offsets that the two znodes name. It cannot get a deleted record, or the log's first, for which a Fetch gets the
-snapshot.
+the offsets that the two znodes name. The command cannot fetch a deleted record or the log's first record, because the
+leader responds with a snapshot instead.
 
 docs/reference/limits.md lists the restored logs that this check cannot detect.
 """

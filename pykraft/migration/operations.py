@@ -1,7 +1,7 @@
 """Changes of ZooKeeper as typed operations, and the fenced transactions that apply them.
 
 Source: KRaftMigrationZkWriter.java (operation names), core kafka.zk.KafkaZkClient.retryMigrationRequestsUntilConnected
-(the fence), Kafka 3.9. Kafka sends one transaction for each znode; here each carries many.
+(the fence), Kafka 3.9. Kafka sends one transaction for each znode; pykraft writes many znodes in one transaction.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Config secrets as ZooKeeper holds them, encrypted as the brokers' `password.encoder.*` settings say.
+"""Encrypts and decrypts the config secrets in ZooKeeper, according to the brokers' `password.encoder.*` settings.
 
-The parameters of an encryption are stored with its result, and a broker decrypts with those. Only the choice between
-GCM and the other ciphers follows from its own setting, so it cannot read a secret of the other kind.
+Each secret is stored with its encryption parameters, which a broker uses to decrypt the secret. The exception is the
+choice between GCM and other ciphers, which comes from the broker's own cipher setting. So a broker configured for GCM
+cannot read a CBC secret, and vice versa.
 Source: server-common org.apache.kafka.security.EncryptingPasswordEncoder (Kafka 3.9).
 """
 

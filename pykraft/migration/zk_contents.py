@@ -1,4 +1,4 @@
-"""The content of ZooKeeper that is migrated, typed: the input of the copy and of the reconcile.
+"""The ZooKeeper metadata that is migrated, as typed values. It is the input of the initial copy and of a full sync.
 
 Ephemeral and operational znodes are not included (registrations, features, reassignments, notifications).
 Sources: core kafka.zk.ZkMigrationClient and kafka.zk.migration.* (Kafka 3.9).

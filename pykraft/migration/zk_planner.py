@@ -3,12 +3,13 @@
 Both `reconcile` and `delta` are level-triggered: values come from the current image only; a delta just limits the keys.
 Source: KRaftMigrationZkWriter.java, kafka.zk.migration.* (Kafka 3.9).
 
-`Difference` lists where this differs from Kafka. Never written: registrations, features, client metrics and group
-configs, and what ZooKeeper cannot hold (for example ACLs on a resource name like `a/b`, which no znode can have).
+`Difference` lists where this differs from Kafka. The planner does not write registrations, features, client metrics
+configs, group configs, or data that ZooKeeper cannot hold (for example ACLs on a resource name like `a/b`, which no
+znode can have).
 
-The version of a partition's state is not left below its partition epoch, so a state is written once for each epoch.
-After a rollback ZooKeeper's controller takes the version for the epoch, and a leader that knows a higher one can never
-change its ISR again (KafkaController.tryProcessAlterPartition answers NOT_CONTROLLER).
+A partition's state znode is written once per partition epoch, so that the znode version keeps up with that epoch. After
+a rollback, the ZooKeeper-mode controller uses the znode version as the partition epoch. A leader that knows a higher
+epoch could then never change its ISR again (KafkaController.tryProcessAlterPartition responds with NOT_CONTROLLER).
 """
 
 from __future__ import annotations
