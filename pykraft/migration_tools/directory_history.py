@@ -1,7 +1,8 @@
-"""Tells from the brokers' registrations which log directories `kafka-storage format` has prepared. Pure.
+"""Infers from the brokers' registrations which log directories `kafka-storage format` has prepared. Pure.
 
 A ZooKeeper-mode broker formats a new directory itself, and a KRaft broker does not start with an unformatted one. So a
-directory whose id first appears in a KRaft registration was formatted by the tool. Ids are there from 3.7-IV2 on.
+directory whose id first appears in a KRaft registration was formatted by the tool. Registrations include directory ids
+from metadata.version 3.7-IV2 on.
 """
 
 from __future__ import annotations

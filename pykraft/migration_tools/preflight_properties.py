@@ -1,7 +1,7 @@
 """Checks the nodes' server.properties files before a migration. Pure.
 
-process.roles says which node a file belongs to: none is a ZooKeeper-mode broker, `broker` one that has moved to KRaft
-mode, `controller` a controller. Source: KafkaConfig.scala (validateValues), KRaftConfigs.java,
+`process.roles` determines the kind of node. It is unset for a ZooKeeper-mode broker, `broker` for a broker that has
+moved to KRaft mode, and `controller` for a controller. Source: KafkaConfig.scala (validateValues), KRaftConfigs.java,
 docs/ops.html (kraft_zk_migration), Kafka 3.9.
 """
 

@@ -1,7 +1,7 @@
 """Compares ZooKeeper with the metadata log while both change, for `pykraft zk diff` and the checks of a migration.
 
-The two cannot be read at one moment. A znode that has once been seen equal to the log has every change from before the
-comparison began. So a difference counts only if the same znode differs at every reading.
+ZooKeeper and the log cannot be read at the same instant, so differing znodes are read again. If a znode matches the log
+even once, it has all changes from before the comparison began. So a znode is reported only if it differs every time.
 """
 
 from __future__ import annotations

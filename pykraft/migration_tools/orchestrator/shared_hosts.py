@@ -1,6 +1,7 @@
 """Finds the directories and ports that a new controller would share with another node on its host. Pure.
 
-Links and a host's second name cannot be seen from here, so the generated `format` command checks again on the host.
+The configuration does not reveal symbolic links or every alias of a host, so the generated `format` command checks
+again on the host.
 """
 
 from __future__ import annotations

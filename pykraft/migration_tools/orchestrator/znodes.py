@@ -1,7 +1,8 @@
 """The znodes through which orchestrators and agents coordinate a migration: their paths and their JSON format. Pure.
 
 A migration takes days, so processes of different releases read each other's znodes. Field names and stored values never
-change. A reader ignores fields that it does not know; a change that older readers must not ignore raises `format`.
+change. A reader ignores fields that it does not know. If a release makes a change that older readers must not ignore,
+it has to increase the version number in the JSON key `format`.
 """
 
 from __future__ import annotations
