@@ -1,4 +1,4 @@
-"""Derives the names in Kerberos principals as Java's clients and ZooKeeper's servers do. Lookups of hosts block.
+"""Derives the names in Kerberos principals as Java's clients and ZooKeeper's servers do. DNS lookups block.
 
 The Kerberos library has other rules for hosts: it follows aliases and reverse records wherever krb5.conf does not
 forbid that, and would request tickets for other principals than the cluster's own clients do.
