@@ -1,6 +1,7 @@
 """The handler of each API, and the decorator that registers it.
 
-The module `pykraft.server.handlers.create_topics` handles CREATE_TOPICS; it is imported with the first such request.
+A handler's module is imported on demand, for example `pykraft.server.handlers.create_topics` at the first CreateTopics
+request.
 """
 
 from __future__ import annotations

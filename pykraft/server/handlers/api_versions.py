@@ -1,9 +1,10 @@
-"""ApiVersions (18): v0–3, from release 3.9 on v0–4, from 4.4 on v0–5. What the configured release offers.
+"""ApiVersions (18): v0–3, from release 3.9 on v0–4, from 4.4 on v0–5. Lists the release's APIs and features.
 
 - Any other version gets a v0 response with UNSUPPORTED_VERSION (35) and the one entry for ApiVersions (KIP-511).
 - v3+: a client software name or version that is not [a-zA-Z0-9] with dots and dashes inside gets INVALID_REQUEST (42).
-- Features with minimum 0 (kraft.version) only in v4 responses: clients before 3.9 reject them.
-- v5: one of ClusterId and NodeId without the other gets 42. They are not compared with this node's: brokers do that.
+- Features with minimum 0 (kraft.version) are listed only from v4 on, because clients before 3.9 reject them.
+- v5: a request with only one of ClusterId and NodeId gets INVALID_REQUEST. Unlike a broker, a controller does not
+  compare these ids with its own.
 - ZkMigrationReady is `zookeeper.metadata.migration.enable`, from 3.5 on. Finalized features are listed from 3.6 on,
   without those at level 0.
 Source: ApiVersionsRequest.java, ApiVersionsResponse.java, ApiVersionManager.scala.

@@ -1,4 +1,4 @@
-"""The quorum's APIs that `pykraft.raft.node` handles; errors of the partition name the leader and its epoch.
+"""The quorum's APIs that `pykraft.raft.node` handles. Partition-level errors include the leader and its epoch.
 
 Vote (52): v0–2. A candidate asks for our vote; from v2 on also for a pre-vote, which is not binding.
 BeginQuorumEpoch (53): v0–1. A new leader announces itself.
@@ -6,8 +6,8 @@ EndQuorumEpoch (54): v0–1. A leader resigns and names its preferred successors
 DescribeQuorum (55): v0–2. Leader, epoch, high watermark, and the log ends of voters and observers. v1 adds the
 replicas' times, v2 directory ids and endpoints.
 
-- The only voter of a quorum gives no vote to a candidate of a later epoch, and leads on. It rejects a later epoch of
-  another node with INCONSISTENT_VOTER_SET (94). In both cases Kafka 3.9 and later step down.
+- A node that has always been the only voter remains leader when a request has a later epoch. It denies the vote, and
+  rejects BeginQuorumEpoch and EndQuorumEpoch with INCONSISTENT_VOTER_SET (94). Kafka 3.9 and later step down instead.
 - DescribeQuorum needs DESCRIBE on the cluster, the others CLUSTER_ACTION.
 """
 

@@ -1,7 +1,8 @@
 """UnregisterController (94): v0, from release 4.4 on. Removes a controller that will not come back.
 
-- UNSUPPORTED_VERSION (35) below metadata.version 4.4-IV2, CONTROLLER_ID_NOT_REGISTERED (136) for one not known,
-  INVALID_REQUEST (42) for the active controller. It stays a voter if it is one: see RemoveRaftVoter.
+- UNSUPPORTED_VERSION (35) below metadata.version 4.4-IV2, CONTROLLER_ID_NOT_REGISTERED (136) for an unknown id,
+  INVALID_REQUEST (42) for the active controller. Unregistering does not remove a controller from the voter set: see
+  RemoveRaftVoter.
 - Needs ALTER on the cluster.
 - A request-level error sets the top-level code and message.
 """

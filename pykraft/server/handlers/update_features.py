@@ -1,10 +1,10 @@
 """UpdateFeatures (57): v0–2. Raises or lowers metadata.version and other features.
 
-- Each feature is updated by itself; with releases from 4.0 on, all of them or none.
+- Before release 4.0, each feature update succeeds or fails separately. From 4.0 on, all succeed or none does.
 - A request-level error sets the top-level code and message.
 - Needs ALTER on the cluster.
-- kraft.version 1 moves the voters of the running quorum to the log from 4.1 on; before that it is accepted and nothing
-  happens, as in Kafka.
+- From release 4.1 on, upgrading kraft.version to 1 stores the running quorum's voter set in the log. Earlier releases
+  accept that upgrade but do nothing, as in Kafka.
 """
 
 from __future__ import annotations
