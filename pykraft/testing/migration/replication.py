@@ -1,4 +1,8 @@
-"""The two ways in which the simulated brokers of a migration get back in sync."""
+"""Simulates how the brokers of a local migration rejoin their ISRs.
+
+With `ByRequests`, each partition leader acts on the metadata that the brokers have received. `FromImage`, for large
+clusters, derives the ISR changes from the controller's image.
+"""
 
 from __future__ import annotations
 
