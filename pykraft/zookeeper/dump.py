@@ -1,9 +1,11 @@
-"""A whole ZooKeeper tree as a value: read it, write it to a file and back, load it into a ZooKeeper.
+"""Dumps a ZooKeeper tree, converts the dump to and from JSON, and loads it into another ZooKeeper.
 
-The file is JSON, path to `{"data": base64 or null, "text": text or null, "version", "ephemeral", "acl", "format"}`
-with ACL entries as `[scheme, id, permission bits]`. The format version is in each entry, because readers take every
-top-level key for a path. Loading gives each znode the version it had, because Kafka takes a partition's epoch from it,
-and continues the counters of sequential znodes.
+The JSON maps each path to `{"data": base64 or null, "text": text or null, "version", "ephemeral", "acl", "format"}`
+with ACL entries as `[scheme, id, permission bits]`. The format version is in each entry, because readers treat every
+top-level key as a path.
+
+Loading restores the counters of sequential znodes. It also restores each znode's version, because Kafka uses the
+version of a state znode as the partition epoch.
 """
 
 import enum

@@ -1,4 +1,4 @@
-"""`ZooKeeperPort`, the narrow client interface through which everything in pykraft talks to ZooKeeper.
+"""`ZooKeeperPort`, the narrow client interface through which the controller and migration tools use ZooKeeper.
 
 Three calls carry almost all the traffic: `read_many` (reads, in transactions where the server can),
 `multi` (one write transaction) and `multi_pipelined` (many of them, in order, several in flight).

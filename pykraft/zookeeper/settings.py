@@ -1,4 +1,6 @@
-"""Parses `zookeeper.connect` and `jute.maxbuffer` as ZooKeeper's Java client does.
+"""Parses `zookeeper.connect` and `jute.maxbuffer`.
+
+The syntax is based on ZooKeeper's Java client. Unlike that client, pykraft accepts a chroot that ends with a slash.
 
 Source: org.apache.zookeeper.client.ConnectStringParser, ….common.PathUtils, ….common.ZKConfig (ZooKeeper 3.8).
 """
