@@ -1,6 +1,7 @@
 """Compares the migration preflight's findings with how Kafka 3.9.1's controller reads a real ZooKeeper.
 
-Every field of each kind of znode is set to each of VALUES in turn, and every kind of entity is given each of NAMES.
+Each JSON field of the znodes in COPIED is set to each of VALUES in turn. Each of NAMES is also tried as the name of a
+broker registration znode, and of a config znode for a broker, user, client id or IP address.
 """
 
 from __future__ import annotations

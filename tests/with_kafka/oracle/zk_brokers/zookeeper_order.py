@@ -1,5 +1,8 @@
 """Checks that a new replica is sent to brokers only after ZooKeeper has stored its topic's config and has responded.
 
+After ZooKeeper rejects a write with NO_AUTH, the requirement of a stored config is waived until ZooKeeper's topic
+configs match the image again.
+
 The check observes the committed image, the znodes and the controller's ZooKeeper requests. It does not rely on the
 migration driver's state.
 """
