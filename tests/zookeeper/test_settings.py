@@ -1,4 +1,7 @@
-"""Connect strings and jute.maxbuffer are interpreted as in ZooKeeper's Java client."""
+"""Tests the parsing of `zookeeper.connect` and `jute.maxbuffer`, with valid and invalid values.
+
+The syntax is based on ZooKeeper's Java client. Unlike that client, pykraft accepts a chroot that ends with a slash.
+"""
 
 import pytest
 
