@@ -1,4 +1,8 @@
-"""An unresponsive controller delays the search for the leader only briefly, and causes no false "no leader" error."""
+"""Tests the search for the quorum leader when controllers are slow or unresponsive.
+
+If another controller is the leader, an unresponsive controller delays the search only briefly. If the leader itself is
+slow, the search waits for its response instead of reporting that there is no leader.
+"""
 
 from collections import Counter
 
