@@ -63,7 +63,10 @@ def _image() -> Listing:
 
 
 def _example_log() -> Listing:
-    """List a hash of the records in EXAMPLE_LOG, because users' tests depend on its topics and offsets."""
+    """Return an API listing entry with a hash of EXAMPLE_LOG's records, or no entry if the release lacks that log.
+
+    The records count as public API, because users' tests depend on the log's topics and offsets.
+    """
     from pykraft import open_log, testing
 
     if not hasattr(testing, "EXAMPLE_LOG"):
