@@ -52,12 +52,12 @@ async def failures(case: Case[Controller]) -> list[str]:
     [each for each in CASES if each.mutant is not KEEPS_OPEN and each.applies_to(RELEASE)],
     ids=lambda case: case.id,
 )
-def test_a_controller_mutant_fails_no_unrelated_case(case: Case[Controller]) -> None:
+def test_an_injected_controller_defect_does_not_make_unrelated_cases_fail(case: Case[Controller]) -> None:
     assert trio.run(failures, case) == []
 
 
 @pytest.mark.parametrize("case", brokers.CASES, ids=lambda case: case.id)
-def test_a_broker_mutant_fails_no_unrelated_case(tmp_path: Path, case: Case[Any]) -> None:
+def test_an_injected_broker_defect_does_not_make_unrelated_cases_fail(tmp_path: Path, case: Case[Any]) -> None:
     all_groups = f"{case.id[0]}-*"
     for timing in brokers.TIMINGS:  # On a loaded machine a good broker is too slow for the first.
         blamed = trio.run(brokers.run_cases, tmp_path / str(timing[0]), all_groups, case.mutant, *timing).wrongly_blamed

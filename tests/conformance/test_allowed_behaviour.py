@@ -56,6 +56,6 @@ def controller(monkeypatch):
         if case.level == "MUST" and (case.id in IN_CI or case.id.startswith(OF_PARTITIONS))
     ],
 )
-def test_a_controller_with_harmless_differences_from_kafka_passes(controller, case):
+def test_mandatory_cases_pass_if_a_controller_differs_from_kafka_only_in_permitted_ways(controller, case):
     result = run_case([controller], RELEASE, case)
     assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.nightly  # takes a minute
 
 
 @pytest.mark.parametrize("case", ALTERED)
-def test_an_altered_broker_request_fails_the_matching_case(tmp_path: Path, case: str) -> None:
+def test_the_broker_suite_detects_a_defect_injected_into_the_brokers_requests(tmp_path: Path, case: str) -> None:
     results = trio.run(run_cases, tmp_path, "B-*", ALTERED[case], *QUICK).results
     failed = [each.id for each in results if each.verdict is not Verdict.PASS]
     assert case in failed

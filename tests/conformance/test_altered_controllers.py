@@ -172,7 +172,7 @@ async def failed(address: str, rules: Rules, chosen: Sequence[str]) -> set[str]:
 
 
 @pytest.mark.parametrize("name", ALTERATIONS)
-async def test_an_altered_controller_response_fails_the_matching_cases(
+async def test_the_controller_suite_detects_a_defect_injected_into_the_controllers_responses(
     controller: pykraft.testing.Controller, name: str
 ) -> None:
     api, words, cases = ALTERATIONS[name]
@@ -203,7 +203,7 @@ async def test_a_single_batch_with_a_too_high_leader_epoch_fails_only_one_case(
     assert len(await failed(controller.address, rules, ["C-REG-17", "C-HB-09", "C-TOP-01"])) == 1
 
 
-async def test_the_cases_pass_through_a_proxy_without_faults(controller: pykraft.testing.Controller) -> None:
+async def test_controller_cases_succeed_if_the_proxy_alters_no_response(controller: pykraft.testing.Controller) -> None:
     cases = set.union(*(cases for _, _, cases in ALTERATIONS.values()))
     assert not await failed(controller.address, Rules(), [*cases, UNRELATED])
 

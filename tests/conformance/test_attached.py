@@ -37,7 +37,7 @@ class Person:
 
 
 @pytest.mark.integration
-async def test_cases_run_against_a_broker_that_the_user_starts_on_request(tmp_path: Path) -> None:
+async def test_the_suite_can_test_a_broker_that_the_user_starts_manually_when_prompted(tmp_path: Path) -> None:
     person = Person()
     settings = Settings(AttachedProcess(person.hear, person.confirm), tmp_path, RELEASE)
     async with Broker.started(settings) as broker:

@@ -34,7 +34,7 @@ def read(data):
         ({"flags": CONTROL_ATTRIBUTE, "key": b"\0\1\0\2"}, Irregularity.CONTROL_KEY),
     ],
 )
-def test_an_irregular_batch_is_decoded_and_its_irregularity_is_recorded(fields, kind):
+def test_an_unusually_encoded_batch_is_decoded_and_the_kind_of_deviation_is_recorded(fields, kind):
     assert read(batch(VALUES) + batch(VALUES, offset=2, **fields)) == ([VALUES, VALUES], {kind})
 
 

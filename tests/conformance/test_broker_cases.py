@@ -59,7 +59,7 @@ async def test_a_broker_without_produce_skips_the_cases_that_need_it(tmp_path, m
     assert [each.title for each in causes(results)] == ["Produce is missing"]
 
 
-async def test_fault_rules_of_a_case_ignore_requests_for_the_topic_of_an_earlier_case(
+async def test_an_injected_error_does_not_affect_requests_for_a_topic_that_an_earlier_case_created(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     async with Broker.started(Settings(SimulatedProcess(nursery, str(RELEASE)), tmp_path, RELEASE)) as target:
@@ -83,14 +83,14 @@ async def test_a_zookeeper_mode_broker_can_be_killed_before_the_kraft_controller
 
 
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
-def test_each_broker_case_fails_with_its_mutant(tmp_path: Path, group: Group[Any]) -> None:
+def test_each_broker_case_detects_an_injected_defect(tmp_path: Path, group: Group[Any]) -> None:
     assert_mutants_are_found(tmp_path, group)
 
 
 @pytest.mark.nightly
 @pytest.mark.expiry
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
-def test_each_broker_case_fails_with_its_mutant_under_the_default_timeouts(tmp_path, group):
+def test_each_broker_case_detects_an_injected_defect_with_the_default_timeouts(tmp_path, group):
     """The failure message is not checked, since it depends on whether the suite or the broker times out first."""
     defaults = RESPONSE_TIMEOUT_S, QUIET_PERIOD_S
     problems = at_once((partial(mutant_problems, tmp_path, case, defaults) for case in group), width=2)
@@ -107,7 +107,7 @@ def test_each_broker_case_fails_with_its_mutant_under_the_default_timeouts(tmp_p
         ("throttle", "starting", False, "in the set-up"),
     ],
 )
-def test_a_mutant_counts_as_detected_only_if_its_case_fails_with_the_expected_symptom(
+def test_an_injected_defect_is_considered_detected_only_if_it_causes_the_expected_failure_message(
     tmp_path, monkeypatch, field, step, always, problem
 ):
     group, mutant = Group[Broker]("B-TMP", "of a test"), on("BrokerHeartbeat", change={"throttle_time_ms": 0})

@@ -58,7 +58,7 @@ async def test_equivalent_znode_spellings_are_read_as_equal(usual, other):
         user("a%40b", producer_byte_rate=str(2**63 - 1)) | user("a@b"),
     ],
 )
-async def test_a_quota_znode_that_a_broker_would_misread_does_not_equal_the_correct_one(other):
+async def test_znode_comparison_detects_a_quota_encoding_that_a_broker_would_misread(other):
     assert await read(user("a%40b", producer_byte_rate=str(2**63 - 1))) != await read(other)
 
 

@@ -88,7 +88,7 @@ def test_conformance_replay_resends_a_cases_recorded_requests_and_reports_change
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_replaying_a_case_that_waits_for_session_expiry_shows_no_difference(tmp_path: Path) -> None:
+def test_replaying_a_session_expiry_case_reproduces_the_recorded_responses(tmp_path: Path) -> None:
     path = str(tmp_path / "report.json")
     with pykraft.testing.controller(broker_session_timeout_ms=3000) as controller:
         command_line = "controller", "--bootstrap-controller", controller.address, "--report", path
@@ -196,7 +196,7 @@ def test_flags_of_earlier_releases_work_as_aliases_of_the_current_flags(command)
 
 
 @pytest.mark.parametrize("value", ["-1", "nan", "inf", "soon"])
-def test_a_timeout_must_be_a_duration(value, capsys):
+def test_the_timeout_flag_rejects_negative_infinite_and_non_numeric_values(value, capsys):
     with pytest.raises(SystemExit, match="2"):
         main.parse(["conformance", "broker", f"--timeout={value}"])
     assert "argument --timeout" in capsys.readouterr().err
@@ -243,7 +243,7 @@ def test_conformance_list_shows_every_flag_that_a_case_requires(capsys):
     assert cases["C-REG-01"]["options"] == []
 
 
-def test_replaying_a_truncated_recording_shows_no_difference(controller, tmp_path):
+def test_conformance_replay_exits_0_even_if_the_recorded_traffic_is_truncated(controller, tmp_path):
     path = tmp_path / "report.json"
     command_line = "controller", "--bootstrap-controller", controller.address, "--report", str(path)
     assert conformance(*command_line, "--case", "C-TOP-08") == 0

@@ -49,7 +49,7 @@ def test_pykraft_fails_no_controller_case(controllers: Controllers, case: Case[C
 
 @pytest.mark.integration
 @each_case
-def test_each_controller_case_fails_with_its_mutant(
+def test_each_controller_case_detects_an_injected_defect(
     controllers: Controllers, case: Case[Controller], release: Release
 ) -> None:
     nodes = controllers(release, case)
@@ -67,7 +67,7 @@ def test_each_controller_case_fails_with_its_mutant(
 @pytest.mark.nightly
 @pytest.mark.expiry
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.id)
-def test_each_mutant_is_detected_with_the_default_timeouts(case, monkeypatch):
+def test_each_controller_case_detects_an_injected_defect_with_the_default_timeouts(case, monkeypatch):
     monkeypatch.setattr(controller_runs, "SESSION_MS", SESSION_S * 1000)
     monkeypatch.setitem(controller_runs.OPTIONS, "C-TIM", {})
     release = RELEASE if case.applies_to(RELEASE) else controller_runs.releases(case)[0]

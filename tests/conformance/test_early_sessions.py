@@ -50,13 +50,13 @@ async def wait_for_requests(controller, api, count):
     await async_until(lambda: len(controller.requests(api)) >= count, deadline_s=60)
 
 
-def test_session_scenarios_run_in_the_background_of_an_earlier_case_and_clean_up_afterwards(controller):
+def test_a_broker_session_case_started_in_the_background_removes_its_brokers_and_topics(controller):
     result = run_after(controller, lambda _: wait_for_requests(controller, "UnregisterBroker", BROKERS))
     assert result.verdict is Verdict.PASS
     assert controller.read(lambda image: [*image.brokers, *image.topics_by_name]) == []
 
 
-def test_a_protocol_violation_seen_in_the_background_run_fails_its_case(controller):
+def test_a_session_case_started_in_the_background_fails_if_a_duplicate_registration_is_accepted(controller):
     controller.on("BrokerRegistration", times=None, change={"error_code": "NONE"})
     result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
     assert result.verdict is Verdict.FAIL
@@ -69,7 +69,7 @@ def test_a_background_session_scenario_is_rerun_after_a_closed_connection(contro
     assert len(controller.requests("UnregisterBroker")) >= 2 * BROKERS
 
 
-def test_the_report_mentions_a_failure_seen_only_in_the_background_run(controller):
+def test_a_case_passes_with_a_note_if_its_check_failed_only_in_an_earlier_background_attempt(controller):
     def accept(_request, response):
         if not controller.requests("UnregisterBroker"):
             response.error_code = 0
@@ -81,7 +81,7 @@ def test_the_report_mentions_a_failure_seen_only_in_the_background_run(controlle
     assert "registration of a new incarnation" in result.reason
 
 
-def test_the_report_mentions_a_set_up_error_in_the_background_run(controller):
+def test_a_case_passes_with_a_note_if_its_set_up_failed_only_in_an_earlier_background_attempt(controller):
     controller.on("BrokerRegistration", nth=3, error="UNKNOWN_SERVER_ERROR")
     result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", 3))
     assert result.verdict is Verdict.PASS
@@ -130,7 +130,7 @@ async def sees_no_broker(controller, target):
     assert not controller.requests("BrokerRegistration")
 
 
-def test_no_background_scenario_runs_during_disruptive_cases(controller):
+def test_a_session_case_is_not_started_in_the_background_during_a_disruptive_case(controller):
     assert run_after(controller, partial(sees_no_broker, controller), Option.DISRUPTIVE).verdict is Verdict.PASS
 
 
@@ -139,7 +139,7 @@ def test_no_background_check_starts_for_a_case_whose_required_command_line_flag_
     assert run_after(controller, partial(sees_no_broker, controller), case_id=case_id).verdict is Verdict.SKIP
 
 
-def test_no_background_scenario_runs_for_a_case_skipped_for_a_missing_api(controller):
+def test_a_session_case_is_not_started_in_the_background_if_the_controller_lacks_a_required_api(controller):
     def hide_fetch(_request, response):
         response.api_keys = [api for api in response.api_keys if api.api_key != ApiKey.FETCH]
 

@@ -47,7 +47,7 @@ async def test_a_known_failure_that_now_passes_fails_the_run(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("case_id", ["C-ELE-09", "C-MIG-40"])
-def test_a_known_failure_that_passes_because_its_rule_was_relaxed_gets_the_verdict_warn(case_id: str) -> None:
+def test_a_known_failure_gets_a_warning_if_it_passes_because_the_case_was_made_less_strict(case_id: str) -> None:
     cases = {case.id: case for group in all_groups() for case in group}
     passed = result(cases[case_id], Verdict.PASS)
     KnownFailures({case_id: ""}, is_strict=True).apply(passed)
@@ -55,7 +55,9 @@ def test_a_known_failure_that_passes_because_its_rule_was_relaxed_gets_the_verdi
 
 
 @pytest.mark.parametrize("strict", [False, True])
-async def test_a_known_failure_that_passes_under_a_relaxed_rule_does_not_fail_the_run(tmp_path, monkeypatch, strict):
+async def test_the_suite_exits_0_if_a_known_failure_passes_because_the_case_was_made_less_strict(
+    tmp_path, monkeypatch, strict
+):
     monkeypatch.setattr(known, "RELAXED", {"C-MUP-01"})
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-01\n")
@@ -83,7 +85,7 @@ async def test_rewrite_known_updates_the_list_and_keeps_the_users_notes(tmp_path
     assert path.read_text() == f"{known.HEADER} 1\nC-MUP-02  # my own words\nC-MUP-07\n", "what did not run stays"
 
 
-async def test_bundled_known_failures_apply_only_to_kafka_and_may_pass_without_failing_the_run(
+async def test_the_bundled_known_failures_apply_only_if_the_target_is_apache_kafka(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(known, "KNOWN", tmp_path)

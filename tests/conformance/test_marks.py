@@ -10,13 +10,13 @@ def response(*codes):
     return "CreateTopicsResponse", {"topics": [{"errorCode": code} for code in codes]}
 
 
-def test_a_differing_field_is_highlighted_in_the_last_message_with_the_reported_value():
+def test_a_mismatched_field_is_highlighted_in_the_last_response_that_contains_the_wrong_value():
     row = compared(PATH, 36, 42)
     messages = [response(42), response(0, 42), response(0), ("OtherResponse", {"topics": [{"errorCode": 42}]})]
     assert marks(messages, [row]) == {(1, "topics", 1, "errorCode"): row}
 
 
-def test_repeated_comparisons_of_one_field_are_matched_to_the_messages_in_order():
+def test_a_field_compared_in_several_responses_is_highlighted_only_where_the_comparison_failed():
     rows = [compared("errorCode", *each) for each in [(0, 0, "a"), (37, 0, "b"), (38, 38, "c")]]
     assert marks([response(0), response(0), response(0), response(38)], rows) == {
         (2, "topics", 0, "errorCode"): rows[1]

@@ -168,7 +168,7 @@ each_mutant = pytest.mark.parametrize(
 
 
 @each_mutant
-def test_each_migration_case_fails_with_its_mutant(case_id: str, mutant: Mutant) -> None:
+def test_each_migration_case_detects_an_injected_controller_defect(case_id: str, mutant: Mutant) -> None:
     (result,) = with_mutant(mutant, [case_id], *(QUICK_WITH_SESSIONS if case_id in WITH_KRAFT_BROKER else QUICK))
     if unrelated_to(mutant, result):  # On a loaded machine, the short waits may be to blame.
         (result,) = with_mutant(mutant, [case_id], *PATIENT)
@@ -178,7 +178,7 @@ def test_each_migration_case_fails_with_its_mutant(case_id: str, mutant: Mutant)
 @pytest.mark.nightly
 @pytest.mark.expiry
 @each_mutant
-def test_each_migration_mutant_is_detected_with_the_default_timeouts(case_id, mutant):
+def test_each_migration_case_detects_an_injected_controller_defect_with_the_default_timeouts(case_id, mutant):
     zookeeper = FakeZooKeeper()
     with only_steps([case_id]), mutated(mutant, zookeeper) as c:
         (result,) = run_cases(
@@ -187,7 +187,7 @@ def test_each_migration_mutant_is_detected_with_the_default_timeouts(case_id, mu
     assert not (problem := unrelated_to(mutant, result)), "\n".join([problem, *details(result, "")])
 
 
-def test_a_controller_that_omits_a_kraft_broker_fails_the_case_even_if_that_broker_gets_fenced(monkeypatch):
+def test_the_suite_detects_a_kraft_broker_missing_from_the_broker_list_even_if_its_session_expires(monkeypatch):
     monkeypatch.setattr(renewals, "INTERVAL_S", 3600)
     zookeeper = FakeZooKeeper()
     with (
@@ -216,7 +216,7 @@ def test_the_takeover_case_passes_if_the_zookeeper_controller_epoch_rises_by_mor
     assert int(trio.run(get_data, zookeeper.connect(), "/controller_epoch").data) > CONTROLLER_EPOCH + 1
 
 
-def test_the_reclaim_case_forces_failovers_until_a_voter_becomes_leader_a_second_time(monkeypatch):
+def test_the_repeated_zookeeper_takeover_case_forces_failovers_until_a_voter_is_elected_twice(monkeypatch):
     """The election winners are scripted, because the winners of real elections are random."""
     quorum, winners = SimpleNamespace(leader_id=1, leader_epoch=1), [2, 3, 2, 1]
 

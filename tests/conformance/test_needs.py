@@ -71,7 +71,7 @@ def superfluous(controllers, case):
 
 
 @pytest.mark.parametrize("group", GROUPS if NIGHTLY else ["C-PID"])
-def test_no_declared_api_or_version_is_superfluous(group):
+def test_each_case_needs_every_api_and_version_that_it_declares(group):
     with shared_controllers() as controllers:
         cases = [case for case in CASES if case.id.startswith(f"{group}-")]
         assert [each for case in cases for each in superfluous(controllers, case)] == []

@@ -110,13 +110,13 @@ def failures(habit, cases, monkeypatch):
 
 
 @pytest.mark.parametrize("habit", IN_CI)
-def test_harmless_differences_in_epochs_or_timing_pass_the_related_cases(habit, monkeypatch):
+def test_selected_mandatory_cases_tolerate_valid_epochs_and_timing_that_differ_from_kafkas(habit, monkeypatch):
     lines = failures(habit, [case for case in MUST if case.id in IN_CI[habit]], monkeypatch)
     assert not lines, "\n".join(lines)
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("habit", IN_CI)
-def test_harmless_differences_in_epochs_or_timing_fail_no_must_case(habit, monkeypatch):
+def test_all_mandatory_cases_tolerate_valid_epochs_and_timing_that_differ_from_kafkas(habit, monkeypatch):
     lines = failures(habit, MUST, monkeypatch)
     assert not lines, "\n".join(lines)

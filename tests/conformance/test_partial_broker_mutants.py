@@ -127,7 +127,7 @@ KRAFT_MODE = [
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("mutants", [ZOOKEEPER_MODE, KRAFT_MODE], ids=["zookeeper", "kraft"])
-def test_a_broker_that_breaks_part_of_a_rule_fails_that_rules_case(tmp_path, mutants):
+def test_a_conformance_case_fails_if_the_broker_violates_only_part_of_the_tested_rule(tmp_path, mutants):
     cases = {case.id: case for case in CASES}
     altered = [replace(cases[id_], mutant=mutant, symptom=symptom) for id_, mutant, symptom in mutants]
     assert_mutants_are_found(tmp_path, altered)

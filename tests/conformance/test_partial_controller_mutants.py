@@ -71,7 +71,7 @@ def controller():
 
 
 @pytest.mark.parametrize("case_id", MUTANTS)
-def test_a_controller_that_breaks_part_of_a_rule_fails_that_rules_case(controller, case_id):
+def test_a_conformance_case_fails_if_the_controller_violates_only_part_of_the_tested_rule(controller, case_id):
     controller.restart()
     controller.restart()
     api, options = MUTANTS[case_id]

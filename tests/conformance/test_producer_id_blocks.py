@@ -24,7 +24,7 @@ def producers():
 
 
 @pytest.mark.parametrize("read_first", [VALID, LATER, EARLIER])
-def test_a_broker_may_use_whichever_overlapping_producer_id_block_it_read_first(producers, read_first):
+def test_the_suite_accepts_producer_ids_from_any_single_block_if_the_allocated_blocks_overlap(producers, read_first):
     producers._add([*read_first])
     assert producers.ids == [*read_first]
 
@@ -33,7 +33,7 @@ def test_a_broker_may_use_whichever_overlapping_producer_id_block_it_read_first(
     ("more", "fault"),
     [(LATER, "10 duplicates"), (LATER[10:], "allocated blocks"), (EARLIER[:10], "allocated blocks")],
 )
-def test_a_broker_must_not_use_a_block_that_overlaps_a_used_one(producers, more, fault):
+def test_the_suite_fails_a_broker_that_uses_producer_ids_from_two_overlapping_blocks(producers, more, fault):
     producers._add([*VALID])
     with pytest.raises(FailedError, match=fault):
         producers._add([*more])

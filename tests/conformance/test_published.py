@@ -20,7 +20,7 @@ def test_every_published_case_keeps_its_id_and_level():
         assert cases[result.id].level == result.level, result.id
 
 
-def test_published_reports_ran_no_case_whose_declared_apis_the_target_lacks():
+def test_published_reports_mark_a_case_as_skipped_if_the_controller_lacks_a_required_api():
     cases = {case.id: case for group in all_groups() for case in group}
     for report in (each for name, each in published().items() if name.startswith("controllers/")):
         versions = NodeApiVersions(report.target.api_versions)

@@ -49,7 +49,7 @@ def test_the_html_matrix_shows_the_targets_failures_separately_from_kafkas_failu
     assert page.index('class="legend"') < page.index("<table")
 
 
-def test_matrix_against_all_adds_one_column_for_each_kafka_release_with_results(tmp_path, capsys):
+def test_the_matrix_has_a_column_per_recorded_kafka_release_if_the_against_flag_is_set_to_all(tmp_path, capsys):
     path, _ = report_file(tmp_path, "zk-brokers")
     assert main.main(["conformance", "matrix", path, "--against", "kafka-3.9.1", "--against", "all"]) == 0
     assert capsys.readouterr().out.startswith("| | mine | kafka-3.4.1 | kafka-3.7.2 | kafka-3.9.1 |\n")
@@ -63,7 +63,7 @@ def test_matrix_against_all_adds_one_column_for_each_kafka_release_with_results(
         ({"kafka-3.9.1": "brokers"}, "kafka-3.9.1", "rename the file"),
     ],
 )
-def test_matrix_against_exits_2_for_missing_kafka_results_mixed_target_kinds_or_a_name_clash(
+def test_the_matrix_command_exits_2_if_the_reports_cannot_be_compared_with_kafkas_results(
     tmp_path, capsys, files, against, message
 ):
     paths = [report_file(tmp_path, kind, name)[0] for name, kind in files.items()]

@@ -56,7 +56,9 @@ async def test_terminal_output_details_failures_and_lists_passed_cases_only_when
     assert any("→ 5 bytes 0000000178" in line for line in lines), "a failure shows its frames"
 
 
-async def test_a_terminal_shows_which_case_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_suite_shows_the_current_case_if_stderr_is_a_terminal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     terminal = io.StringIO()
     monkeypatch.setattr(terminal, "isatty", lambda: True)
     monkeypatch.setattr("sys.stderr", terminal)

@@ -169,7 +169,7 @@ async def test_an_unreachable_target_is_reported_with_the_current_and_the_previo
     assert re.findall(r"C-TMP-\d", results[2].cause) == ["C-TMP-2", "C-TMP-1"]
 
 
-async def test_a_failure_is_not_blamed_on_a_mutant_that_has_changed_nothing() -> None:
+async def test_a_failure_is_flagged_as_unrelated_if_the_injected_defect_did_not_trigger_during_the_case() -> None:
     target = Nothing()
     changes = Changes(lambda: "01" in target.tested)  # It changes something in the first case.
     results = await run([GROUP], target, Selection(strict=True), watcher=changes)

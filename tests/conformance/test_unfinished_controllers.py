@@ -252,7 +252,7 @@ def test_a_bootstrap_server_of_another_cluster_or_without_create_topics_is_refus
         assert not other.requests("CreateTopics")
 
 
-def test_a_report_has_no_secrets_and_only_its_owner_reads_it(tmp_path):
+def test_a_report_file_omits_passwords_and_is_readable_only_by_its_owner(tmp_path):
     secret, report, junit = "a-password-of-the-cluster", tmp_path / "report.json", tmp_path / "junit.xml"
 
     async def set_secret(c):

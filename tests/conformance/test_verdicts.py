@@ -83,7 +83,7 @@ def test_html_for_a_report_with_invalid_hex_fails_without_a_traceback(not_hex, t
     assert not (tmp_path / "pages").exists()
 
 
-def test_rewording_the_title_for_a_missing_api_affects_neither_the_advice_nor_the_api_list(monkeypatch):
+def test_the_advice_for_a_missing_api_does_not_depend_on_the_wording_of_the_failure_title(monkeypatch):
     monkeypatch.setattr("pykraft.conformance.causes._missing_title", "no {} here".format)
     results = [result(CASES["C-ENV-01"], Verdict.SKIP, missing=["CreateTopics"])]
     [cause] = causes(results)
@@ -146,7 +146,9 @@ def test_failures_with_the_same_wrong_error_code_are_grouped_unless_that_code_is
         ({"verdict": Verdict.SKIP, "reason": "--disruptive"}, Verdict.PASS, None, "needs --disruptive"),
     ],
 )
-def test_a_capability_is_reported_as_working_or_not_according_to_its_main_case(proof, detail, works, reason):
+def test_broker_registration_is_reported_as_working_if_the_basic_registration_case_succeeds(
+    proof, detail, works, reason
+):
     [found] = abilities([result(CASES["C-REG-01"], **proof), result(CASES["C-REG-10"], detail)])
     assert (found.name, found.works, found.reason) == ("register a broker", works, reason)
 
@@ -161,7 +163,7 @@ def test_a_capability_is_reported_as_working_or_not_according_to_its_main_case(p
         ("shrink and expand an ISR", {"Z-STP-06": Verdict.PASS}, True),
     ],
 )
-def test_a_combined_capability_from_pykraft_0_2_0_is_reported_as_working_if_all_its_parts_work(name, verdicts, works):
+def test_a_feature_that_combines_two_operations_is_reported_as_working_only_if_both_work(name, verdicts, works):
     found = abilities([result(CASES[id_], verdict) for id_, verdict in verdicts.items()])
     assert {each.name: each.works for each in found}[name] is works
 
@@ -176,16 +178,16 @@ def test_migration_is_reported_as_working_only_if_all_its_required_cases_pass(du
     assert {each.name: each.works for each in found}["migrate from ZooKeeper"] is works
 
 
-def test_cases_that_fail_at_the_same_step_share_a_cause_even_if_different_fields_differ():
+def test_failures_in_the_same_set_up_step_are_grouped_even_if_they_concern_different_fields():
     results = [failed(f"C-HB-0{n}", require, False, field, 1, 2, step="reading") for n, field in ((1, "a"), (2, "b"))]
     assert [(each.title, len(each.cases)) for each in causes(results)] == [("reading fails", 2)]
 
 
-def test_reported_capabilities_depend_only_on_must_level_cases():
+def test_the_reports_list_of_working_features_depends_only_on_mandatory_cases():
     assert {CASES[id_].level for ids in ABILITIES.values() for id_ in " ".join(ids).split()} == {Level.MUST}
 
 
-def test_each_case_words_its_rule_to_match_its_requirement_level_and_cites_a_kafka_method():
+def test_the_rule_text_of_each_case_contains_the_keyword_of_its_requirement_level():
     for case in CASES.values():
         assert re.fullmatch(r"[A-Z].{40,}\.", case.rule), case.id
         word = {Level.MUST: r"\bmust\b", Level.SHOULD: r"\bshould\b", Level.KAFKA: "Kafka"}[case.level]

@@ -69,7 +69,7 @@ def run(c, capsys, cases, *options):
     return code, json.loads(printed.out), "\n".join(lines[:FIRST_SCREEN_LINES])
 
 
-def test_missing_fencing_records_and_two_missing_apis_are_reported_as_three_causes(capsys):
+def test_the_report_lists_missing_fencing_records_and_each_missing_api_as_separate_failure_causes(capsys):
     cases = "" if NIGHTLY else "C-REG-01 C-HB C-TOP-01 C-TOP-13 C-ISR C-ENV C-ELE-08 C-ELE-12 C-VOT-07"
     with controller("AlterPartition", "Envelope") as c:
         c.on("Fetch", change=without_records(is_fencing, with_their_batch=True), times=None)
@@ -107,7 +107,7 @@ def test_cases_that_fail_on_the_same_missing_record_type_are_grouped_under_one_c
     assert [(each["title"], sorted(each["cases"])) for each in report["causes"]] == [(cause, sorted(cases.split()))]
 
 
-def test_a_failed_must_case_is_listed_before_the_missing_apis(capsys):
+def test_the_report_lists_a_failed_mandatory_case_before_the_missing_apis(capsys):
     missing = "CreateTopics", "AlterPartition", "Envelope", "UnregisterBroker", "AllocateProducerIds", "ElectLeaders"
     with controller(*missing) as c:
         c.on("BrokerHeartbeat", change=lambda _, response: setattr(response, "is_caught_up", True), times=None)
@@ -136,7 +136,7 @@ def test_a_wrong_field_that_no_broker_reads_is_only_a_warning(capsys):
         assert (code, {each["verdict"] for each in report["cases"]}) == (1, {"fail"})
 
 
-def test_a_failure_names_the_sent_api_version_and_the_divergence_case_is_skipped_in_the_first_epoch(capsys):
+def test_the_failure_report_for_a_closed_connection_shows_the_api_version_that_was_sent(capsys):
     def diverging(_, response):
         response.responses[0].partitions[0].diverging_epoch.epoch = 1
 

@@ -61,7 +61,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_a_request_that_could_harm_other_users_is_refused(allowed, name):
+def test_the_allow_list_refuses_requests_that_could_affect_other_users_of_the_cluster(allowed, name):
     with pytest.raises(RefusedError):
         allowed.check(*REFUSED[name])
 

@@ -95,6 +95,6 @@ def test_a_sasl_ssl_broker_with_non_default_configs_passes(tmp_path):
     ("arguments", "words"),
     [([], "cannot connect"), (["--case", "C-REG"], "E-TOP"), (["--rewrite-known"], "--known-failures")],
 )
-def test_a_run_that_cannot_begin_says_why(capsys, arguments, words):
+def test_the_suite_exits_2_with_the_reason_if_the_broker_is_unreachable_or_a_flag_is_invalid(capsys, arguments, words):
     assert main(["conformance", "endpoint", "--bootstrap-server", f"{HOST}:{free_port()}", *arguments]) == 2
     assert words in capsys.readouterr().err

@@ -114,7 +114,7 @@ def test_complete_and_interrupted_runs_leave_other_users_resources_unchanged():
             assert state(target) == before
 
 
-def test_an_interruption_during_a_join_leaves_no_group(monkeypatch):
+def test_the_suite_deletes_its_group_even_if_interrupted_during_a_join_group_request(monkeypatch):
     """The clean-up must handle a JoinGroup still in flight, which would otherwise keep the group alive."""
     with cluster(1) as target:
         client = Client(discover([HostPort.parse(target.bootstrap_servers)], DEADLINE_S).endpoint, new_prefix())

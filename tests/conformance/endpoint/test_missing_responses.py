@@ -34,7 +34,7 @@ def stalls_after_acks_0():
         ended.set()
 
 
-def test_shortening_a_request_sequence_that_gets_no_response_waits_for_the_full_timeout_only_once(
+def test_the_suite_waits_for_the_full_timeout_only_once_while_minimizing_requests_that_hang(
     stalls_after_acks_0, tmp_path, monkeypatch
 ):
     statuses, timed_out, poll = [], [], Connection.poll

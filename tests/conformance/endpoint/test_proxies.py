@@ -132,7 +132,7 @@ def test_the_pipelining_case_detects_a_fault_that_begins_after_the_first_burst_o
 
 
 @pytest.mark.parametrize("name", FAULTS)
-def test_each_proxy_fault_is_reported_as_one_cause(run_with, monkeypatch, name):
+def test_the_report_groups_the_failures_from_one_proxy_fault_under_a_single_cause(run_with, monkeypatch, name):
     fault, selected, denied = FAULTS[name]
     monkeypatch.setattr(connection, "_PIECE_PAUSE_S", 1.5)  # On a busy host, the proxy would read the pieces at once.
     if name != "a message":
@@ -164,7 +164,7 @@ def test_a_fault_that_breaks_one_client_library_fails_the_run_and_the_report_nam
     assert (client in listed.reason, listed.reason in capsys.readouterr().out) == (True, True)
 
 
-def test_no_broker_capability_is_reported_as_working_if_no_client_can_connect(run_with, monkeypatch):
+def test_no_broker_feature_is_reported_as_working_if_no_client_can_connect(run_with, monkeypatch):
     def is_of_a_real_client(call):
         return any(client.consumer_client_id.encode() in call.frame for client in CLIENTS.values())
 
@@ -202,7 +202,7 @@ def test_the_report_omits_other_users_topic_names(run_with, monkeypatch, tmp_pat
     assert not any(form in written for form in ("another-team", b"another-team".hex()))
 
 
-def test_a_known_failure_also_matches_more_specific_forms_of_that_failure_but_no_others(
+def test_a_general_entry_in_the_known_failures_file_covers_more_specific_failures_of_the_same_kind(
     run_with, monkeypatch, tmp_path
 ):
     def after(call):
@@ -250,7 +250,7 @@ def test_the_suite_exits_2_if_its_connection_cases_pass_but_no_response_can_be_c
     assert (code, "nothing of E-CON could be compared" in capsys.readouterr().err) == (2, True)
 
 
-def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
+def test_the_suite_retries_a_request_while_the_topic_is_still_marked_for_deletion():
     create = message(
         K.CREATE_TOPICS, topics=[{"name": "own-t", "num_partitions": 1, "replication_factor": 1}], timeout_ms=60_000
     )
@@ -267,7 +267,7 @@ def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
 
 
 @pytest.mark.parametrize("selection", [(), ("--case", "E-OFF", "--skip", "E-OFF-34D84")])
-def test_a_broker_capability_is_reported_as_undecided_if_the_case_that_it_fails_is_not_selected(
+def test_support_for_classic_groups_is_reported_as_unknown_if_the_failing_case_is_excluded(
     run_with, monkeypatch, selection
 ):
     monkeypatch.setattr(search, "ROUNDS", (0,))

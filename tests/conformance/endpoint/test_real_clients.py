@@ -83,7 +83,7 @@ def test_the_suite_exits_2_if_metadata_responses_have_wrong_topic_names(tmp_path
 @pytest.mark.oracle
 @pytest.mark.timeout(3600)
 @needs_go
-def test_the_suite_fails_at_least_95_percent_of_random_proxy_faults_that_break_a_real_client(tmp_path):
+def test_the_suite_detects_at_least_95_percent_of_random_proxy_faults_that_break_a_real_client(tmp_path):
     broken = [found for found in verdicts(tmp_path, seeds(120, nightly=120)) if found.step]
     failed = [found for found in broken if found.code]
     assert len(broken) >= 40

@@ -75,7 +75,7 @@ def test_a_run_exits_2_if_a_broker_joins_the_target_cluster(capsys):
     assert "broker 2 has joined the target during the run" in capsys.readouterr().err
 
 
-def test_the_suite_exits_2_if_acls_block_the_selected_cases_and_keeps_their_known_failures(tmp_path, capsys):
+def test_the_suite_exits_2_if_acls_block_a_selected_group_of_cases(tmp_path, capsys):
     (known := tmp_path / "known.txt").write_text("E-GRP-12345\nE-TOP-12345\n")
     acl = {"resource_type": 3, "resource_name": "*", "resource_pattern_type": 3, "principal": "User:*", "host": "*"}
     with cluster(1, authorizer=True) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:
@@ -86,7 +86,7 @@ def test_the_suite_exits_2_if_acls_block_the_selected_cases_and_keeps_their_know
     assert "nothing of E-GRP" in capsys.readouterr().err
 
 
-def test_an_api_is_reported_as_skipped_if_its_only_failure_is_excluded_with_skip(tmp_path, capsys):
+def test_an_api_is_reported_as_skipped_if_the_user_excludes_its_only_failing_case(tmp_path, capsys):
     with mutated(MUTANTS["has no offset out of range"]) as address:
         code, report = run(tmp_path, address, *QUICK, *RECORDS, "--skip", "E-REC-3FE1A")
     assert (code, [each.verdict for each in report.cases if each.id == "E-REC-Fetch"]) == (0, ["skip"])
@@ -95,7 +95,7 @@ def test_an_api_is_reported_as_skipped_if_its_only_failure_is_excluded_with_skip
 
 
 @pytest.mark.parametrize(("skipped", "expected"), [((), 2), (("E-OFF", "E-GRP", "E-CON", "E-TXN"), 0)])
-def test_a_full_run_passes_only_if_the_cases_denied_by_acls_are_explicitly_skipped(tmp_path, skipped, expected):
+def test_the_full_suite_exits_2_unless_the_user_skips_the_cases_that_acls_block(tmp_path, skipped, expected):
     acl = {"resource_type": 3, "resource_name": "*", "resource_pattern_type": 3, "principal": "User:*", "host": "*"}
     skips = [word for each in ("E-REC", *skipped) for word in ("--skip", each)]
     with cluster(1, authorizer=True) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:

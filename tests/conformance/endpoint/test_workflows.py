@@ -108,7 +108,7 @@ OF_WORKFLOWS = {
 
 @pytest.mark.integration
 @pytest.mark.parametrize("cause", OF_WORKFLOWS)
-def test_each_workflow_detects_the_defect_injected_for_it(run_workflow, cause):
+def test_each_client_workflow_detects_an_injected_broker_defect(run_workflow, cause):
     mutant, workflow = OF_WORKFLOWS[cause]
     with mutated(mutant) as address:
         assert cause in run_workflow(address, workflow)
@@ -162,7 +162,7 @@ OF_FIXED_CASES = {
 
 @pytest.mark.integration
 @pytest.mark.parametrize("id_", OF_FIXED_CASES)
-def test_each_predefined_case_detects_the_broker_defect_injected_for_it(run_fixed, id_):
+def test_each_predefined_case_detects_an_injected_broker_defect(run_fixed, id_):
     mutant, verdict = OF_FIXED_CASES[id_]
     with mutated(mutant) as address:
         assert run_fixed(address, id_).verdict == verdict
