@@ -34,7 +34,7 @@ PROVOCATIONS = [
     ],
     ids=lambda case: "-".join(case[1:5]),
 )
-def test_the_verdict_agrees_with_the_applications_own_log(tmp_path, monkeypatch, case):
+def test_chaos_findings_match_the_events_logged_by_the_application(tmp_path, monkeypatch, case):
     monkeypatch.setattr("pykraft.testing.chaos.run.OUTPUT_QUIET_S", 3)
     monkeypatch.setattr("pykraft.testing.chaos.input_writer.WRITE_S", 60)
     faults = f.MoveLeader(), f.On(rule={"api": "Produce", "lose_response": True, "nth": 3})
@@ -47,7 +47,7 @@ def test_the_verdict_agrees_with_the_applications_own_log(tmp_path, monkeypatch,
 
 
 @pytest.mark.parametrize(("failing", "possible"), [([], set()), ([0], set()), ([0, 1], {"stalled"})])
-def test_a_stall_finding_is_tolerated_if_aiokafkas_offset_lookup_failed_on_an_unread_partition(
+def test_a_stall_is_considered_possible_if_aiokafka_failed_to_get_offsets_for_an_unread_partition(
     tmp_path, failing, possible
 ):
     error = "Failed fetch offsets from 3: [Error 6] NotLeaderForPartitionError: TopicPartition(topic='orders', "
@@ -78,7 +78,7 @@ def test_a_service_that_hangs_until_sigterm_does_not_pass_the_stall_check(tmp_pa
     assert figures.further_inputs > 0
 
 
-def test_output_committed_after_a_crashed_instances_open_transaction_is_counted(tmp_path):
+def test_the_report_includes_output_committed_after_a_crashed_instance_left_a_transaction_open(tmp_path):
     outcome = service(tmp_path, Case(0, "confluent", "transactions", "crashes", "none", instances=2), 120)
     committed = [value for event, value in events_in(tmp_path / "run") if event == "acknowledged"]
     assert outcome.found == {"crashed"}
@@ -107,7 +107,7 @@ def test_an_application_kill_is_postponed_while_the_group_coordinator_is_frozen(
 @pytest.mark.oracle
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(not all(map(shutil.which, ("go", "node", "npm"))), reason="needs go, node and npm")
-def test_verdicts_on_generated_applications_agree_with_their_own_logs(tmp_path):
+def test_chaos_findings_match_the_events_logged_by_randomly_generated_applications(tmp_path):
     results = list(outcomes(tmp_path, {*seeds(100, nightly=100), GIVES_UP_IN_KAFKA_GO}))
     mistaken = [str(outcome) for outcome in results if outcome.mistakes]
     harmed = [each for each in results if each.harm]

@@ -35,7 +35,7 @@ def test_a_flaw_of_a_transactional_application_is_found(tmp_path, flaw, found):
 
 
 @pytest.mark.parametrize(("flaw", "found"), [("gives-up", {"stalled"}), ("commit-ahead", {"skipped"}), ("", set())])
-def test_a_flaw_of_a_consumer_with_the_new_group_protocol_is_found(tmp_path, flaw, found):
+def test_chaos_detects_stalls_and_skipped_records_in_a_consumer_that_uses_the_kip_848_protocol(tmp_path, flaw, found):
     options = ("--release", "4.1", "--schedule", "leader-changes", "--catch-up", 30)
     result = findings(
         tmp_path, python_application("confluent", flaw), *options, CONSUMER={"group.protocol": "consumer"}

@@ -61,7 +61,7 @@ def test_kafka_13488_a_producer_stops_when_a_topic_returns_with_a_lower_epoch(tm
 
 
 @releases("2.2.0", "2.3.0", "crashed")
-def test_librdkafka_3584_a_rejected_retry_is_fatal(tmp_path, release, expected):
+def test_librdkafka_3584_a_producer_crashes_if_the_broker_rejects_a_retry(tmp_path, release, expected):
     found = findings(
         tmp_path,
         python_application("confluent"),

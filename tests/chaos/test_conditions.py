@@ -83,7 +83,7 @@ def c(shared):
 
 
 @pytest.mark.parametrize("name", CONDITIONS)
-def test_a_client_notices_each_lasting_broker_fault(c, name):
+def test_each_broker_fault_with_a_duration_is_observable_by_a_client_while_active(c, name):
     with c.inject(name, broker=2, **OPTIONS.get(name, {})):
         assert PROBES[name](c, IN_VAIN_S)
 
@@ -105,7 +105,7 @@ def test_a_client_notices_nothing_if_an_injected_fault_is_patched_to_have_no_eff
         (f.Slow(broker=3), NoEffect.NOT_IN_USE),
     ],
 )
-def test_a_run_whose_only_fault_affects_no_traffic_has_no_verdict(c, fault, note):
+def test_a_chaos_run_is_inconclusive_if_its_only_fault_affects_no_traffic(c, fault, note):
     def run():
         with c.chaos(schedule=Schedule("idle", "", 0.1, (Step(0, fault),))) as run:
             while not run.wait(0.02):

@@ -134,7 +134,7 @@ def test_invalid_options_for_generated_input_raise_fault_error(shared, options, 
         pass
 
 
-def test_a_run_has_no_verdict_if_sigkill_does_not_reach_the_client_process(tmp_path):
+def test_a_chaos_run_is_inconclusive_if_sigkill_does_not_reach_the_client_process(tmp_path):
     (tmp_path / "kill.toml").write_text(Schedule("", "", 2.0, (Step(1, f.RestartApplication()),)).to_toml())
     (tmp_path / "running").touch()
     try:

@@ -92,7 +92,7 @@ def test_stale_and_empty_metadata_faults_change_the_brokers_metadata_response(c)
         assert (response.brokers, response.topics[0].error_code) == ([], ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
-def test_create_topic_does_not_wait_for_a_broker_whose_metadata_fetch_is_held(c):
+def test_create_topic_does_not_wait_for_a_broker_whose_metadata_fetches_are_blocked(c):
     c.leader.on("Fetch", broker=3, hold=True, times=None)
     c.create_topic("u", assignments=[[1]])
     c.create_topic("v", assignments=[[1]])

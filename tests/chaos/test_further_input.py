@@ -130,7 +130,7 @@ WAYS_TO_SHOW_WORK = pytest.mark.parametrize(("commits", "has_output"), [(True, F
 
 @WAYS_TO_SHOW_WORK
 @pytest.mark.parametrize(("size", "further"), [(1, 0), (10, 0), (15, 5)])
-def test_extra_input_to_a_healthy_service_stops_once_it_processes_its_next_batch(
+def test_the_stall_check_stops_sending_extra_input_once_the_service_processes_another_batch(
     run, size, further, commits, has_output
 ):
     assert run.stalled(run.in_batches(size, commits=commits), has_output=has_output) == ("passed", further)
@@ -265,7 +265,7 @@ def test_a_group_that_never_fetches_one_of_its_partitions_has_stalled(run, has_o
 @pytest.mark.parametrize(
     ("has_input", "allowed", "has_verdict"), [(True, [], False), (True, ["stalled"], True), (False, [], True)]
 )
-def test_a_run_has_no_verdict_if_input_goes_to_a_partition_that_no_consumer_subscribes_to(
+def test_a_chaos_run_is_inconclusive_if_input_goes_to_a_partition_without_a_consumer(
     monkeypatch, has_input, allowed, has_verdict
 ):
     run = Run(monkeypatch, subscribes=False)
@@ -302,7 +302,7 @@ def test_dropped_last_records_are_reported_as_missing_and_not_as_a_stall(run):
         pytest.param((3, LAST), True, ("not_checked", CATCH_UP_S), id="gets no further work"),
     ],
 )
-def test_extra_input_decides_whether_a_producer_whose_last_write_failed_has_stalled(
+def test_the_stall_check_sends_extra_input_to_see_whether_a_producer_recovers_from_a_failed_write(
     run, passes_filter, works_again, expected
 ):
     def handle(number):
@@ -315,7 +315,7 @@ def test_extra_input_decides_whether_a_producer_whose_last_write_failed_has_stal
     assert run.stalled(handle) == expected
 
 
-def test_a_producer_whose_writes_still_fail_during_extra_input_is_reported_as_stalled(run):
+def test_a_producer_is_reported_as_stalled_if_its_writes_still_fail_after_more_input_is_sent(run):
     def handle(number):
         if number in (LAST, LAST + 5):
             run.send(TOKENS.text(number), "NOT_ENOUGH_REPLICAS")
@@ -325,7 +325,7 @@ def test_a_producer_whose_writes_still_fail_during_extra_input_is_reported_as_st
 
 
 @pytest.mark.parametrize(("has_output", "further"), [(False, 1), (True, 0)])
-def test_the_run_does_not_wait_for_a_producer_that_was_replaced(run, has_output, further):
+def test_the_stall_check_passes_without_waiting_if_a_fenced_producer_was_replaced(run, has_output, further):
     def handle(number):
         run.store(number)
         run.commit_through(number)

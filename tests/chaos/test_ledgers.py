@@ -154,7 +154,7 @@ def test_records_below_the_log_start_offset_are_not_reported_as_lost(h, was_foll
     assert h.found() == []
 
 
-def test_a_lost_record_is_still_reported_after_its_offset_is_deleted(h):
+def test_a_lost_record_is_still_reported_after_the_log_start_offset_moves_past_it(h):
     h.send("a")
     h.truncate(1)
     h.send("b")
@@ -214,7 +214,7 @@ def test_offsets_that_consumers_must_read_exclude_compacted_aborted_and_uncommit
     assert [[*each] for each in contents_of(h.stored)] == [[(0, 1), (5, 6)], [(3, 5)]]
 
 
-def test_a_transaction_is_open_until_its_producer_ends_it():
+def test_a_transaction_is_reported_as_left_open_until_it_is_committed_or_aborted():
     transactions, key = Transactions(), TopicPartition(ID, 0)
 
     def left_open(since_s=10, stable=0):
@@ -291,7 +291,7 @@ def skipped(consumers, end=100):
     return [(each.start, each.records, each.advice.split()[0]) for _, each in consumers.skipped({(ID, 0): end})]
 
 
-def test_a_commit_past_existing_unfetched_records_reports_them_as_skipped():
+def test_records_are_reported_as_skipped_if_a_consumer_commits_past_them_without_fetching_them():
     consumers = Consumers()
     commit(consumers, 10)
     fetch(consumers, 10, 20)
@@ -312,7 +312,7 @@ def test_records_skipped_by_an_offset_reset_are_reported_once(reset_to, found):
     assert skipped(consumers) == found
 
 
-def test_a_caught_up_consumer_is_not_reported_as_behind_for_a_stale_fetch_or_an_earlier_error():
+def test_a_caught_up_consumer_is_not_reported_as_lagging_because_of_earlier_failed_fetches():
     consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100, 100)}
     fetch(consumers, 10, error=ErrorCode.OFFSET_OUT_OF_RANGE, arrived_s=2)
     assert [each.offset for each in consumers.behind(wanted, 0)] == [-1]
@@ -321,7 +321,7 @@ def test_a_caught_up_consumer_is_not_reported_as_behind_for_a_stale_fetch_or_an_
     assert [*consumers.behind(wanted, 0)] == []
 
 
-def test_a_read_committed_consumer_is_not_behind_at_an_open_transaction():
+def test_a_read_committed_consumer_at_the_last_stable_offset_is_not_reported_as_lagging():
     consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100, 40)}
     fetch(consumers, 0, 40, is_read_committed=True)
     assert [*consumers.behind(wanted, 0)] == []
@@ -329,7 +329,7 @@ def test_a_read_committed_consumer_is_not_behind_at_an_open_transaction():
     assert [each.wanted for each in consumers.behind(wanted, 0)] == [100]
 
 
-def test_a_group_is_behind_until_any_member_fetches_to_the_end():
+def test_a_consumer_group_is_reported_as_lagging_unless_a_member_has_fetched_to_the_log_end():
     consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100, 100)}
     for client, group in [("old", "g"), ("new", "g"), ("idle", "h")]:
         consumers.on_join(client, group, ["t"], 1, 0.0)

@@ -75,7 +75,7 @@ def test_injecting_the_faults_derived_from_the_end_of_a_log_reproduces_its_final
 
 
 @pytest.mark.integration
-def test_a_schedule_from_a_log_reproduces_a_single_isr_shrink_with_hold_and_release_replicas():
+def test_a_logged_isr_shrink_and_expansion_become_hold_replicas_and_release_replicas_faults():
     def isrs(image):
         return [set(each.isr) for each in image.topics_by_name["t"].partitions.values()]
 

@@ -162,7 +162,7 @@ def report_of(c, application, schedule=CALM, **options):
     return run.report
 
 
-def test_a_run_that_tested_nothing_has_no_verdict(c, monkeypatch):
+def test_a_chaos_run_is_inconclusive_without_traffic_an_effective_fault_or_a_recovered_cluster(c, monkeypatch):
     def write():
         assert produce(c.broker(1), b"a") == "NONE"
 
@@ -298,7 +298,7 @@ def test_compacted_output_records_give_no_verdict_instead_of_being_reported_as_m
 
 
 @pytest.mark.parametrize(("hangs", "result"), [(True, "failed"), (False, "passed")])
-def test_extra_input_distinguishes_a_hung_service_from_one_that_is_waiting_for_input(
+def test_the_stall_check_sends_extra_input_to_distinguish_a_hung_service_from_an_idle_service(
     c, monkeypatch, tmp_path, hangs, result
 ):
     def wait_for_input(_):
@@ -326,7 +326,7 @@ def test_extra_input_distinguishes_a_hung_service_from_one_that_is_waiting_for_i
     assert run.report.figures.inputs < len(c.records("t"))
 
 
-def test_a_run_has_no_verdict_if_the_service_never_fetches_the_input_topic(c, serve, monkeypatch):
+def test_a_chaos_run_is_inconclusive_if_the_service_never_fetches_the_input_topic(c, serve, monkeypatch):
     monkeypatch.setattr("pykraft.testing.chaos.input_writer.POSITIONING_S", 0)
     c.create_topic("other", assignments=[[1]])
     c.produce("other", "a")
@@ -373,12 +373,12 @@ def test_a_chaos_run_has_no_verdict_if_the_service_exits_early_with_code_0(tmp_p
     assert (result.returncode, "No verdict: the run ended before" in result.stdout) == (2, True), result.stdout
 
 
-def test_every_repeated_output_topic_flag_is_validated(tmp_path):
+def test_chaos_exits_2_if_one_of_several_output_topics_is_also_the_input_topic(tmp_path):
     result = chaos(tmp_path, "pass", "--input", "t", "--output-topic", "t", "--output-topic", "rejected")
     assert (result.returncode, "the output topic is the input topic" in result.stderr) == (2, True), result.stderr
 
 
-def test_an_application_that_exits_at_its_restart_has_no_verdict(tmp_path):
+def test_a_chaos_run_is_inconclusive_if_the_application_exits_immediately_after_a_restart(tmp_path):
     (tmp_path / "again.toml").write_text('duration_s = 600\n[[step]]\nat_s = 0\nfault = "restart_application"')
     code = "os.path.exists('lock') and sys.exit(); os.mkdir('lock')\nwhile True: produce(a, os.urandom(8))"
     result = chaos(tmp_path, code, "--schedule", "again.toml")

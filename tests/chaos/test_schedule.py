@@ -50,7 +50,7 @@ def test_a_seeded_schedule_keeps_the_steps_that_release_0_3_generated():
     assert all({"kill_in_commit", "rebalance"} < {fault.name for fault in each.faults} for each in schedules)
 
 
-def test_the_rules_of_a_seeded_schedule_target_the_apis_that_the_clients_use():
+def test_request_faults_in_a_seeded_schedule_target_the_apis_that_the_clients_use():
     rules = [each for each in seeded_schedule(1, 60).faults if isinstance(each, f.On)]
     assert len({each.rule["api"] for each in rules}) > 3
     busy = [aimed(each, {"Produce": 100}, "").rule for each in rules]

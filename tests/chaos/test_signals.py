@@ -30,7 +30,7 @@ def test_a_timed_kill_waits_for_a_successful_commit_and_not_just_a_commit_attemp
 
 @pytest.mark.integration
 @pytest.mark.parametrize("times", [1, None])
-def test_a_kill_fires_after_an_offset_commit_overtakes_a_delayed_write_despite_other_fault_rules(times, monkeypatch):
+def test_other_request_faults_do_not_prevent_a_sigkill_timed_between_a_commit_and_a_delayed_write(times, monkeypatch):
     def write():
         with suppress(Exception):  # The connection closes with the cluster.
             produce(c.broker(1), b"held")

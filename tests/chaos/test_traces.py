@@ -117,7 +117,7 @@ def retry_with_the_same_timestamp(s, number):
 
 
 @pytest.mark.parametrize("errors", [(SILENCE, None, None), (None, SILENCE)])
-def test_a_failed_write_is_not_reported_as_abandoned_if_reprocessing_its_input_stored_the_output(s, errors):
+def test_a_failed_write_is_not_reported_if_the_service_reprocesses_the_input_and_output_is_stored(s, errors):
     retry_with_the_same_timestamp(s, 0)
     for error in errors:
         s.deliver(7)
@@ -127,7 +127,7 @@ def test_a_failed_write_is_not_reported_as_abandoned_if_reprocessing_its_input_s
     assert s.report(is_strict=True).findings == []
 
 
-def test_a_failed_write_unrelated_to_any_input_is_reported_as_abandoned_despite_input_redelivery(s):
+def test_a_failed_heartbeat_write_is_reported_as_abandoned_even_if_input_is_redelivered(s):
     retry_with_the_same_timestamp(s, 0)
     s.deliver(7)
     s.send("alive")
@@ -139,7 +139,7 @@ def test_a_failed_write_unrelated_to_any_input_is_reported_as_abandoned_despite_
 
 
 @pytest.mark.parametrize(("value", "passes"), [("alive", False), ("audit", False), (TOKENS.text(7), True)])
-def test_an_unanswered_write_before_a_restart_is_tolerated_only_if_it_carries_an_input_record_id(s, value, passes):
+def test_the_abandoned_write_check_excuses_a_write_cut_off_by_a_restart_only_if_it_has_an_input_id(s, value, passes):
     s.send("alive")
     s.now_s += 0.5
     s.send(value, SILENCE)
@@ -150,7 +150,7 @@ def test_an_unanswered_write_before_a_restart_is_tolerated_only_if_it_carries_an
 
 
 @pytest.mark.parametrize("has_heartbeats", [False, True])
-def test_complete_output_passes_the_abandoned_write_check_unless_the_service_writes_other_records(s, has_heartbeats):
+def test_the_abandoned_write_check_excuses_a_pause_if_output_is_complete_and_nothing_else_is_sent(s, has_heartbeats):
     if has_heartbeats:
         s.send("alive")
     s.write(*all_but(7))
@@ -169,7 +169,7 @@ def test_output_missing_after_a_failed_write_gets_the_advice_to_retry(s):
 @pytest.mark.parametrize(
     ("occasion", "killed_after_s"), [(Occasion.RESTART, None), (Occasion.RESTART, 10), (Occasion.REBALANCE, None)]
 )
-def test_committed_input_without_output_gets_advice_to_commit_after_processing_and_blames_no_fault(
+def test_the_report_advises_committing_after_processing_if_committed_input_has_no_output(
     s, absent, occasion, killed_after_s
 ):
     s.write(*all_but(*absent))
@@ -221,7 +221,9 @@ def test_a_crash_during_a_fault_gets_restart_loop_advice_even_if_crashes_are_all
 @pytest.mark.parametrize(
     ("ended_before_s", "number"), [([-1], 1), ([2], 1), ([30], None), ([2, -1], 2), ([2, 3], None), ([-1, -1], None)]
 )
-def test_a_crash_is_blamed_on_a_fault_if_it_is_the_only_active_or_recent_one(s, ended_before_s, number):
+def test_an_application_crash_is_blamed_on_a_fault_only_if_a_single_fault_is_active_or_recent(
+    s, ended_before_s, number
+):
     s.write(*range(COUNT))
     for own_number, before_s in enumerate(ended_before_s, 1):
         s.faults.append(replace(injected(f.Isolate(broker=1)), number=own_number, ended_ms=(1060 - before_s) * 1000))
@@ -272,7 +274,7 @@ def test_the_report_advises_acks_all_and_a_log_search_if_the_last_output_records
 
 
 @pytest.mark.parametrize(("committed", "remedy"), [(COUNT, remedies.COMMIT_LAST), (0, remedies.SEARCH_LOG)])
-def test_the_advice_to_commit_after_processing_requires_that_the_missing_record_was_committed(s, committed, remedy):
+def test_committing_after_processing_is_advised_only_if_a_missing_records_offset_was_committed(s, committed, remedy):
     s.write(*all_but(0, 1))
     s.meet(RESTART)
     s.hand_over(Occasion.RESTART, committed=0, fetched=2)
@@ -286,7 +288,9 @@ def test_the_report_advises_offset_reset_earliest_if_starting_at_the_log_end_ski
 
 
 @pytest.mark.parametrize(("commits", "skipped"), [((), []), ((10,), [(3, 4)])])
-def test_starting_at_the_log_end_counts_as_skipping_records_only_if_the_group_commits(monkeypatch, commits, skipped):
+def test_a_jump_to_the_log_end_is_reported_as_skipped_records_only_if_the_group_commits_offsets(
+    monkeypatch, commits, skipped
+):
     wire = Wire(monkeypatch)
     wire.fill(10)
     wire.commit()

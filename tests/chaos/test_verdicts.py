@@ -41,7 +41,7 @@ def test_an_idempotent_retry_with_a_new_timestamp_is_matched_by_its_sequence_num
     assert w.writes() == []
 
 
-def test_a_retry_to_another_partition_is_reported_as_duplicated_and_the_next_record_as_lost(w):
+def test_reusing_a_sequence_number_across_partitions_is_reported_as_a_duplicate_and_a_lost_record(w):
     w.send("a", SILENCE, stores=True, sequence=(7, 0))
     w.send("a", to=1, sequence=(7, 0))
     w.send("b", at=0, sequence=(7, 0))
@@ -111,7 +111,7 @@ def test_a_record_whose_retries_all_fail_is_reported_as_abandoned(w):
     assert [(each.kind, each.records) for each in w.writes()] == [("abandoned", 1)]
 
 
-def test_a_pause_in_a_producers_writes_counts_as_possible_loss_unless_queueing_explains_it(w):
+def test_a_pause_in_writes_is_reported_as_possible_loss_unless_records_from_the_pause_arrive_later(w):
     w.fill(20)
     w.now_s += 5
     w.send("late")
@@ -148,7 +148,9 @@ def test_writes_interrupted_or_repeated_by_a_restart_are_not_findings(w):
 @pytest.mark.parametrize(
     ("others", "stores", "found"), [(4, True, ["duplicated"]), (0, True, ["duplicated?"]), (4, False, [])]
 )
-def test_a_retry_is_still_detected_if_its_record_is_sent_again_after_a_restart(w, others, stores, found):
+def test_a_duplicate_from_a_retry_is_reported_even_if_the_record_is_also_resent_after_a_restart(
+    w, others, stores, found
+):
     w.fill(others)
     w.send("a", SILENCE, stores=stores)
     w.send("a")
@@ -238,7 +240,7 @@ def test_the_checks_for_stalls_and_abandoned_writes_are_inconclusive_if_a_produc
     ("commits", "found"),
     [((1, 2, 3), ["stalled"]), ((), ["stalled?"]), ((15, 30), ["stalled?"]), ((39,), ["stalled?"]), ((1, 40), [])],
 )
-def test_a_group_that_fetched_all_records_is_checked_for_a_stall_by_its_offset_commits(w, commits, found):
+def test_a_group_that_fetched_all_records_is_reported_as_stalled_if_its_commits_stop_far_behind(w, commits, found):
     w.fill(40)
     w.fetch(0, 40)
     w.commit(*commits)

@@ -67,7 +67,9 @@ def one_look(c, broker):
         (one_look, []),
     ],
 )
-def test_misleading_request_patterns_get_the_expected_findings(application, found, monkeypatch, tmp_path):
+def test_chaos_reports_real_duplicates_and_stalls_but_not_correct_clients_with_similar_traffic(
+    application, found, monkeypatch, tmp_path
+):
     done = Event()
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
