@@ -46,7 +46,7 @@ def test_a_migration_is_described_with_the_copied_topics_acls_and_quotas() -> No
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_every_step_of_a_log_has_a_description(release: str) -> None:
+def test_every_history_step_of_a_recorded_log_yields_at_least_one_change_description(release: str) -> None:
     for step in History().read(StoredLog.at(DATA / "replay" / release)):
         if step is None:
             break

@@ -98,7 +98,7 @@ def test_a_last_in_sync_replica_that_returns_with_an_empty_disk_is_reported(diag
         ([2], [[NEW]], False),
     ],
 )
-def test_a_replaced_disk_is_reported_as_data_loss_only_if_its_replica_could_be_elected(
+def test_diagnose_reports_data_loss_if_a_replica_on_a_replaced_empty_disk_becomes_leader(
     isr, registrations, is_lost, log, diagnosed
 ):
     log.add(register(1, epoch=1, log_dirs=[OLD, OTHER]), change("a", 0, directories=[OLD, b"2" * 16]))
@@ -115,7 +115,9 @@ def test_diagnose_reports_no_problem_if_min_isr_exceeds_the_replica_count_becaus
 
 
 @pytest.mark.parametrize(("level", "code"), [(14, 1), (19, 0), (99, 0)])
-def test_capping_min_isr_at_the_replica_count_depends_on_the_leaders_release(level, code, log, diagnosed):
+def test_diagnose_caps_min_isr_at_the_replica_count_only_if_the_leaders_kafka_release_does_so(
+    level, code, log, diagnosed
+):
     log.add(register(1, **release(level)), *topic("b", [1]), config(2, "b", "min.insync.replicas", "2"))
     assert ("under-min-isr" in diagnosed(log.path, code)) == bool(code)
 

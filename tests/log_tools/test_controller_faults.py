@@ -83,7 +83,7 @@ def test_too_few_brokers_for_the_offsets_topic_give_a_hint_but_no_finding(broker
 
 
 @pytest.mark.parametrize("seed", seeds(60, nightly=500))
-def test_the_findings_match_randomly_injected_faults(seed, tmp_path):
+def test_diagnose_reports_the_crashes_fencings_and_quorum_outages_of_a_randomly_generated_log(seed, tmp_path):
     story = FaultStory(seed, tmp_path)
     expected = {("flapping-broker" if times > 2 else "past-fencing", key) for key, times in story.crashes.items()}
     expected |= {("repeated-stops", key) for key in BROKERS if story.rolls > 4}

@@ -24,7 +24,7 @@ def found(log, **options):
     return [(each.kind, each.offset) for each in pykraft.open_log(log.path).diagnose(**options)]
 
 
-def test_a_healthy_cluster_has_exit_code_0(log, capsys):
+def test_diagnose_exits_0_without_findings_for_a_healthy_cluster(log, capsys):
     assert objects(capsys, "diagnose", log.path) == []
 
 

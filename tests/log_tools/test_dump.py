@@ -49,7 +49,7 @@ def one_by_one(path: Path, release: str, *, skip_record_metadata: bool = False) 
 @pytest.mark.integration
 @pytest.mark.parametrize("skip", [False, True])
 @pytest.mark.parametrize(("topics", "partitions"), [(1, 9_990), (400, 7), (2, 6_000)])
-def test_bulk_decoding_prints_the_same_as_decoding_each_record(
+def test_dump_prints_the_same_text_with_and_without_the_fast_path(
     tmp_path: Path, topics: int, partitions: int, skip: bool
 ) -> None:
     path = tmp_path / SEGMENT
@@ -59,7 +59,7 @@ def test_bulk_decoding_prints_the_same_as_decoding_each_record(
     assert found.count("PARTITION_RECORD") == topics * partitions
 
 
-def test_runs_of_similar_records_are_decoded_in_bulk(tmp_path: Path) -> None:
+def test_dump_decodes_most_consecutive_partition_records_on_the_fast_path(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(partitions_log(2, 3_000)[0])
     with mock.patch("pykraft.log_tools.kafka_dump.payload", side_effect=payload) as single:
@@ -68,7 +68,9 @@ def test_runs_of_similar_records_are_decoded_in_bulk(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("replicas", [0, 1, record_runs.ITEMS_MAX, record_runs.ITEMS_MAX + 1])
-def test_bulk_decoding_handles_distinct_arrays_up_to_its_length_limit(tmp_path: Path, replicas: int) -> None:
+def test_dump_uses_the_fast_path_only_if_replica_lists_are_within_the_length_limit(
+    tmp_path: Path, replicas: int
+) -> None:
     rng = random.Random(replicas)
     partitions = [
         PartitionRecord(
@@ -90,7 +92,7 @@ def test_bulk_decoding_handles_distinct_arrays_up_to_its_length_limit(tmp_path: 
 
 
 @pytest.mark.integration
-def test_bulk_decoding_prints_the_same_for_damaged_records(tmp_path: Path) -> None:
+def test_dump_prints_the_same_text_for_a_corrupt_log_with_and_without_the_fast_path(tmp_path: Path) -> None:
     rng = random.Random(5)
     sound = partitions_log(4, 60)[0]
     path = tmp_path / SEGMENT

@@ -45,7 +45,9 @@ def test_a_copy_without_edits_equals_the_original(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_each_releases_files_are_copied_byte_for_byte(tmp_path: Path, release: str) -> None:
+def test_log_edit_without_edits_copies_the_files_of_each_kafka_release_byte_for_byte(
+    tmp_path: Path, release: str
+) -> None:
     for source in recorded(release):
         edit(StoredLog.at(source), tmp_path / source.name, Edits())
         assert (tmp_path / source.name).read_bytes() == source.read_bytes()

@@ -152,7 +152,7 @@ def check_outages(whole, found, offsets):
 
 
 @pytest.mark.integration
-def test_each_statement_about_a_random_excerpt_is_true_of_the_whole_log(tmp_path):
+def test_the_diagnosis_of_a_random_dump_excerpt_is_consistent_with_the_whole_log(tmp_path):
     paths = [INCIDENT, *sorted(each.parent for each in DATA.glob("diagnosis/*/__cluster_metadata-0"))]
     logs = [Whole(each) for each in (*paths, *(FaultStory(n, tmp_path / str(n)).log.path for n in range(10)))]
     counts, failures = Counter(), {}
@@ -201,7 +201,7 @@ def run(tmp_path, capfd, caplog):
     return save_and_run
 
 
-def test_an_excerpt_of_one_topic_reports_its_outage_without_claims_about_broker_states(run):
+def test_diagnose_reports_an_outage_but_no_broker_states_if_the_excerpt_covers_only_one_topic(run):
     code, printed, _ = run(grep("Pgvb5ijTSoOtfOiOTJDrHA"))
     assert (code, "excerpt" in printed[0], printed[1].split()[0]) == (1, True, "orders-7")
     assert not re.search("running|unclean", " ".join(printed))
@@ -216,7 +216,7 @@ def test_an_excerpt_of_one_topic_reports_its_outage_without_claims_about_broker_
         lambda: grep("TRANSACTION|FEATURE_LEVEL|ZK_MIGRATION|REGISTER_", DATA / "diagnosis/kafka-killed"),
     ],
 )
-def test_an_excerpt_with_too_little_data_gets_no_verdict(excerpt, run):
+def test_diagnose_exits_2_as_inconclusive_if_a_dump_excerpt_has_too_little_data(excerpt, run):
     code, [headline], _ = run(excerpt())
     assert (code, headline.startswith("Cannot tell"), "excerpt" in headline) == (2, True, True)
     assert run(excerpt(), "diagnose", "--json", "--topic", "unheard-of")[:2] == (2, [])

@@ -11,7 +11,7 @@ from tests.log_tools.samples import CONTROLLER_LOG, RELEASES, recorded
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_every_byte_of_every_batch_is_explained_once(release: str) -> None:
+def test_the_fields_listed_by_log_explain_cover_each_byte_of_a_batch_exactly_once(release: str) -> None:
     for path in recorded(release):
         offset = 0
         while True:

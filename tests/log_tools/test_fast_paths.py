@@ -78,7 +78,7 @@ def without_fast_paths(patch):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("with_crc", [False, True])
-def test_any_flipped_byte_in_a_no_op_run_gives_the_same_result_without_fast_paths(tmp_path, monkeypatch, with_crc):
+def test_fast_and_slow_paths_agree_if_a_byte_is_corrupt_in_consecutive_no_op_batches(tmp_path, monkeypatch, with_crc):
     whole, path = leader_change() + no_ops(range(TIMESTAMP_MS, TIMESTAMP_MS + 7)), tmp_path / SEGMENT
     start = len(leader_change()) + 3 * NO_OP_BATCH_BYTES
     for at in range(NO_OP_BATCH_BYTES):
@@ -99,7 +99,9 @@ def flipped(content, start, size, at, with_crc):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("with_crc", [False, True])
-def test_any_flipped_byte_in_joined_batches_gives_the_same_result_without_fast_paths(tmp_path, monkeypatch, with_crc):
+def test_fast_and_slow_paths_agree_if_a_byte_is_corrupt_in_consecutive_partition_change_batches(
+    tmp_path, monkeypatch, with_crc
+):
     batches = [([encode_record(PartitionChangeRecord(at % 3, TOPIC_ID, [1, at]), 0)], 1, at) for at in range(7)]
     whole, start, path = with_topic(batches), len(with_topic(batches[:3])), tmp_path / SEGMENT
     path.write_bytes(whole)
@@ -157,7 +159,7 @@ def test_image_lookups_reuse_earlier_images_and_give_the_same_results(tmp_path, 
     assert len(replays) < len(offsets) / 3
 
 
-def test_a_run_of_no_op_records_ends_at_a_full_hour_a_new_epoch_or_a_decreasing_timestamp(tmp_path):
+def test_skipping_no_op_batches_stops_at_a_new_hour_a_new_epoch_or_a_decreasing_timestamp(tmp_path):
     times = [*range(HOUR_MS - 5, HOUR_MS + 6), *range(HOUR_MS + 1, HOUR_MS + 5)]
     (tmp_path / SEGMENT).write_bytes(no_ops(times, 0) + no_ops([HOUR_MS + 9] * 4, 15, epoch=2))
     found = [(each.batch.header.base_offset, each.skipped) for each in open_log(tmp_path).batches(no_ops="last")]
@@ -166,7 +168,7 @@ def test_a_run_of_no_op_records_ends_at_a_full_hour_a_new_epoch_or_a_decreasing_
 
 @pytest.mark.parametrize("step_ms", [0, 1, 499, 7001])
 @pytest.mark.parametrize("first_ms", [2**32 - 5000, 2**40 - 300, -HOUR_MS])
-def test_no_op_run_crcs_are_checked_across_timestamp_byte_rollovers(first_ms, step_ms):
+def test_crcs_of_consecutive_no_op_batches_are_verified_even_if_high_timestamp_bytes_change(first_ms, step_ms):
     times = [first_ms + at * step_ms for at in range(40)]
     run = no_ops(times, 2**16 - 9)
     assert run_length(run, 0) == 40
@@ -174,7 +176,7 @@ def test_no_op_run_crcs_are_checked_across_timestamp_byte_rollovers(first_ms, st
         assert run_length(flipped(run, at * NO_OP_BATCH_BYTES, NO_OP_BATCH_BYTES, 17 + at % 4, False), 0) == at
 
 
-def test_offsets_and_times_inside_a_no_op_run_can_be_looked_up(tmp_path):
+def test_each_of_many_consecutive_no_op_records_can_be_looked_up_by_offset_or_time(tmp_path):
     (tmp_path / SEGMENT).write_bytes(no_ops(range(1000, 1020), 0))
     log = StoredLog.at(tmp_path)
     for offset in range(20):
@@ -216,7 +218,7 @@ def tallies(image):
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_fast_forward_equals_the_replay_of_each_record(seed):
+def test_fast_forward_gives_the_same_image_and_errors_as_applying_records_one_by_one(seed):
     rng, topic_id = random.Random(seed), bytes([7] * 16)
     created = [
         TopicRecord("t", topic_id),

@@ -73,7 +73,7 @@ def test_stats_and_export_cover_only_the_records_left_in_a_filtered_dump(grep, t
     assert export_parquet(log, tmp_path / "tables") == {"partition_change_record": count}
 
 
-def test_compare_rejects_a_filtered_dump(grep):
+def test_comparing_log_copies_raises_log_error_if_a_copy_is_a_filtered_dump(grep):
     with pytest.raises(LogError, match="filtered lacks records"):
         compare([open_log(INCIDENT).reader, grep("baseOffset|PARTITION").reader], ["whole", "filtered"])
 
@@ -86,7 +86,7 @@ def test_the_tail_of_a_text_dump_is_not_reported_as_diverged_from_its_log(tmp_pa
 
 
 @pytest.mark.parametrize(("kept", "partitions"), [("TOPIC_RECORD", [0]), ('ON_RECORD.*"partitionId":2,', [0, 1, 2])])
-def test_a_cluster_from_a_filtered_dump_has_running_brokers_and_writable_partitions(grep, kept, partitions):
+def test_a_test_cluster_started_from_a_filtered_dump_accepts_writes(grep, kept, partitions):
     with cluster(from_log=grep(f"REGISTER_BROKER|TOPIC_RECORD|{kept}|NO_OP")) as c:
         assert all(broker.running for broker in c.brokers.values())
         assert c.read(lambda image: sorted(image.topics_by_name["orders"].partitions)) == partitions
@@ -94,7 +94,7 @@ def test_a_cluster_from_a_filtered_dump_has_running_brokers_and_writable_partiti
         assert "orders" in " ".join(c.left_out)
 
 
-def test_a_broker_that_is_fenced_in_a_filtered_dump_is_not_started(grep):
+def test_a_test_cluster_started_from_a_filtered_dump_leaves_fenced_brokers_stopped(grep):
     fenced = {key for key, broker in open_log(INCIDENT).image().brokers.items() if broker.fenced}
     with cluster(from_log=grep("BROKER")) as c:
         assert {key for key, broker in c.brokers.items() if not broker.running} == fenced != set()

@@ -104,7 +104,7 @@ def test_follow_reports_a_truncation_and_then_yields_the_new_records(replacement
     assert followed(log, append, truncate) == [(4, "1"), (5, "2"), (6, "3"), (5, "truncation"), *later]
 
 
-def test_deleted_records_are_reported_as_a_gap(log, segment):
+def test_following_a_log_reports_a_gap_if_a_snapshot_replaces_unread_records(log, segment):
     def install_snapshot():
         CheckpointWriter(log.path, OffsetAndEpoch(50, 1), last_contained_timestamp_ms=1, timestamp_ms=1).finish()
         log.offset = 49

@@ -164,7 +164,9 @@ def test_archives_are_unpacked_only_into_a_private_directory(log, tmp_path):
         ([("n" * 300_000, b"")], "has a header of more than"),
     ],
 )
-def test_unsafe_archives_are_refused(log, tmp_path, run, monkeypatch, members, reason):
+def test_an_archive_is_refused_if_it_has_path_traversal_links_duplicates_or_too_much_content(
+    log, tmp_path, run, monkeypatch, members, reason
+):
     for name, value in (("UNPACKED_BYTES_MAX", 500_000), ("MEMBERS_MAX", 5), ("MEMBER_HEADER_BYTES_MAX", 200_000)):
         monkeypatch.setattr(archives, name, value)
     assert reason in run("image", tar(tmp_path / "a.tar", *members), code=2)[1]

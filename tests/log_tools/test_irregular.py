@@ -33,7 +33,7 @@ def output(capsys, command, log):
 
 @pytest.mark.parametrize("fields", [{"offset_delta": 0}, {"attributes": 1}, {"rest": b"unused"}])
 @pytest.mark.parametrize("command", ["history", "diagnose", "image", "verify"])
-def test_irregular_records_cause_one_warning_and_do_not_change_a_commands_result(
+def test_log_commands_warn_once_and_give_the_same_result_if_records_are_unusually_encoded(
     tmp_path, capsys, caplog, command, fields
 ):
     def result(log):

@@ -85,7 +85,7 @@ def test_a_clear_elr_record_clears_the_eligible_leader_replicas_of_only_its_topi
         assert found == {"topic-2": {()}, "topic-3": {(2,)}}
 
 
-def test_a_log_that_begins_with_a_checkpoint_has_no_earlier_image(tmp_path: Path) -> None:
+def test_requesting_an_image_from_before_a_logs_initial_checkpoint_raises_an_error(tmp_path: Path) -> None:
     segment, checkpoint = recorded("3.9.1")
     end = StoredLog.at(checkpoint).checkpoints[0].end
     shutil.copyfile(checkpoint, tmp_path / checkpoint.name)

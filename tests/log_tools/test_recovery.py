@@ -203,7 +203,7 @@ def test_cluster_and_node_id_are_found_from_within_the_log_directory(tmp_path, c
     ("has_snapshot", "advice", "last_offset"),
     [(True, "remove that segment and all earlier ones", 95), (False, "and remove the later segments", 4)],
 )
-def test_recovery_succeeds_after_following_its_advice_for_a_corrupt_older_segment(
+def test_recovery_succeeds_after_the_operator_repairs_a_corrupt_segment_as_the_error_advises(
     has_snapshot, advice, last_offset, tmp_path, capsys
 ):
     directory = shutil.copytree(INCIDENT.parent / "replay/3.9.1", tmp_path / "copy")

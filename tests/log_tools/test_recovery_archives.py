@@ -140,7 +140,7 @@ def test_recovery_trusts_a_segments_index_after_a_clean_shutdown(same, tmp_path)
     assert same()["repaired_partitions"][0]["leader"] == 1
 
 
-def test_an_empty_partition_directory_beside_a_future_replica_is_listed_as_surplus(same, tmp_path):
+def test_recovery_lists_an_empty_partition_directory_as_unneeded_if_a_future_replica_has_the_data(same, tmp_path):
     (tmp_path / "b1/one/a-0").mkdir()
     replica(tmp_path / "b1/one", 8, FUTURE)
     assert same("--lost-broker=1")["surplus_replicas"] == [str(tmp_path / "b1/one/a-0")]
@@ -162,7 +162,7 @@ def test_an_archive_is_refused_if_a_replica_directory_is_a_symlink(link, code, r
     assert (ended, "is a link" in found["error"]) == (code, code == 2)
 
 
-def test_an_archive_that_is_named_twice_counts_once(recover, tmp_path):
+def test_recovery_counts_each_replica_once_if_the_same_archive_is_passed_twice(recover, tmp_path):
     replica(tmp_path / "b1/one", 8, FUTURE)
     found = recover(shutil.make_archive("b1", "tar", "b1"), "b2/../b1.tar/one", "--lost-broker=1")[1]
     assert (found["checked_replicas"], found["surplus_replicas"]) == (2, [])

@@ -79,7 +79,7 @@ def random_cluster(draw):
 
 
 @pytest.mark.integration
-def test_the_safety_check_accepts_each_plan_but_fails_if_a_segment_is_left_out_of_the_backup():
+def test_recovery_plan_validation_fails_if_a_required_segment_is_left_out_of_the_backup():
     for seed in seeds(3000, nightly=50_000):
         image, disks = random_cluster(random.Random(seed))
         plan, _ = decide(image, disks, BROKERS, ())

@@ -139,7 +139,7 @@ def test_recovery_elects_the_newest_replica_even_if_a_crash_interrupted_its_firs
     assert recover(tmp_path)[0] == NEWEST
 
 
-def test_an_older_survey_without_damage_fields_still_elects_the_newest_replica(tmp_path):
+def test_recovery_elects_the_newest_replica_if_an_old_survey_file_has_no_damage_information(tmp_path):
     cut(write_nodes(tmp_path, "compact", cleaner_offset=20))
     output_of("survey", tmp_path / "b1", "--to", tmp_path / "new.survey")
     assert recover(tmp_path, "new.survey")[0] == WHOLE

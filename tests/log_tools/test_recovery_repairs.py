@@ -159,7 +159,7 @@ def test_recovery_keeps_only_the_longer_of_a_current_and_a_future_replica(future
     assert [path.parent.name for path in tmp_path.glob("b1*/a-0*")] == ["b1-second" if renamed else "b1"]
 
 
-def test_a_future_replica_replaces_a_missing_one_only_if_the_broker_is_declared_lost(log, tmp_path, capsys):
+def test_recovery_uses_a_future_replica_without_a_current_replica_only_with_the_lost_broker_flag(log, tmp_path, capsys):
     future = future_replica(tmp_path, 6)
     replica(tmp_path, 2, 0, 5)
     assert "broker 1" in refusal(capsys, "c", "b1-second", "b2")
@@ -216,14 +216,14 @@ def test_recovering_from_a_future_replica_does_not_undo_a_record_deletion(log, t
     assert found["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
 
 
-def test_recovery_reports_a_record_deletion_that_only_a_discarded_replica_has_seen(log, tmp_path, capsys):
+def test_recovery_reports_deleted_records_from_the_log_start_offset_of_a_discarded_replica(log, tmp_path, capsys):
     gapped, _ = replica(tmp_path, 1, 0, 4), replica(tmp_path, 2, 0, 9)
     write_segment(gapped, 6, messages(9, 0)[6:])
     write_offsets(gapped.parent / "log-start-offset-checkpoint", {("a", 0): 3})
     assert recovered(capsys, "c", "b1", "b2")[0]["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
 
 
-def test_a_future_replica_is_ranked_by_the_leader_epoch_of_the_torn_replica_it_replaces(log, tmp_path, capsys):
+def test_recovery_ranks_a_future_replica_by_the_leader_epoch_of_the_same_brokers_current_replica(log, tmp_path, capsys):
     """Broker 1 must win despite its shorter log: it led epoch 2, which supersedes broker 2's messages of epoch 1."""
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), messages(3, 0), [(0, 0), (2, 5)])
     future_replica(tmp_path, 5)
@@ -232,7 +232,7 @@ def test_a_future_replica_is_ranked_by_the_leader_epoch_of_the_torn_replica_it_r
     assert recovered(capsys, "c", "b1", "b1-second", "b2")[2].isr == (1,)
 
 
-def test_a_future_replica_that_missed_a_truncation_loses_to_an_up_to_date_replica(log, tmp_path, capsys):
+def test_recovery_prefers_an_up_to_date_replica_to_a_future_replica_that_missed_a_truncation(log, tmp_path, capsys):
     epochs, batches = [(0, 0), (2, 4)], messages(4, 0) + messages(5, 2)[4:]
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), batches[:3], epochs)
     future_replica(tmp_path, 6)
@@ -248,7 +248,7 @@ def test_an_empty_future_replica_is_discarded_if_the_current_replica_is_not_amon
     assert (found["surplus_replicas"], len(found["unchecked_partitions"])) == ([str(future)], 1)
 
 
-def test_a_future_replica_of_a_deleted_topic_is_listed_as_surplus_and_not_promoted(log, tmp_path, capsys):
+def test_recovery_lists_a_future_replica_of_a_deleted_topic_as_unneeded(log, tmp_path, capsys):
     log.add(RemoveTopicRecord(topic_id("a")))
     future = future_replica(tmp_path, 6)
     found, _, _ = recovered(capsys, "c", "b1-second", "--lost-broker=1")
@@ -329,7 +329,7 @@ def test_recovery_refuses_two_differing_copies_of_the_same_brokers_replica(log, 
     assert main(["log", "recover", "c", "b1", "backup", "--to", "new", "--node-id", "9"]) == 2
 
 
-def test_the_printed_steps_handle_combined_broker_and_controller_nodes(tmp_path, capsys):
+def test_recovery_instructions_tell_the_operator_to_make_a_combined_node_a_plain_broker(tmp_path, capsys):
     new_log(tmp_path / "c", 1).elect(1, voters=(1, 2, 3))
     [found] = objects(capsys, "recover", "c", "--to", "new")
     steps = " ".join(found["steps"])
@@ -405,7 +405,9 @@ def test_recovery_refuses_a_recreated_topic_until_the_old_directories_are_moved_
     assert (found["replaced_topics"], image.topics_by_name["a"].id) == (["a"], topic_id("again"))
 
 
-def test_recovery_reports_a_record_deletion_that_only_a_lagging_replica_in_an_archive_has_seen(log, tmp_path, capsys):
+def test_recovery_reports_deleted_records_from_the_log_start_offset_of_an_archived_lagging_replica(
+    log, tmp_path, capsys
+):
     data, _ = replica(tmp_path, 1, 0, 5).parent, replica(tmp_path, 2, 0, 6)
     shutil.copytree(log.path, data / METADATA_DIRECTORY)
     write_offsets(data / "log-start-offset-checkpoint", {("a", 0): 3})

@@ -714,7 +714,7 @@ def spoil(draw, placement):
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("is_placement_random", [False, True])
-def test_a_randomized_recovery_plan_either_fails_the_safety_check_or_loses_no_message(
+def test_a_randomized_recovery_plan_loses_no_message_if_it_passes_validation(
     is_placement_random, tmp_path, monkeypatch
 ):
     draw = random.Random()

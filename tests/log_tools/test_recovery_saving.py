@@ -131,7 +131,7 @@ def test_a_stray_replica_without_its_first_segments_is_elected_over_a_lagging_re
     assert (electable, saved(found)) == ({1}, [(2, "copied", [[0, 4]])])
 
 
-def test_a_stray_replica_loses_to_a_later_leader_epoch_and_is_left_alone_if_its_topic_is_unknown(log):
+def test_recovery_prefers_a_replica_with_a_later_leader_epoch_to_a_longer_stray_replica(log):
     log.add(change("a", 0, leader=2), change("a", 0, isr=[1], leader=1))
     replica(1, WHOLE, STRAY)
     replica(2, {0: [0, 0, 1]}, epochs=[(0, 0), (1, 2)])
@@ -263,7 +263,7 @@ def test_recovery_suggests_the_config_flag_if_a_brokers_size_retention_could_exp
 @pytest.mark.parametrize(
     "directories", ["log.dirs=b2\nmetadata.log.dir=${env:DIR}", "log.dirs=${env:DIR}\nmetadata.log.dir=second"]
 )
-def test_log_survey_warns_that_settings_are_unconfirmed_if_log_dirs_use_a_config_provider(directories, caplog):
+def test_log_survey_warns_if_a_log_directory_setting_is_a_config_provider_placeholder(directories, caplog):
     Path("server.properties").write_text(f"node.id=2\nconfig.providers=env\n{directories}")
     warn_once.cache_clear()
     output_of("survey", "b2", shutil.copytree("b2", "second"), "--config=server.properties", "--to=two")
@@ -282,7 +282,7 @@ def test_log_survey_warns_that_settings_are_unconfirmed_if_log_dirs_use_a_config
         pytest.param([(0, 5)], {}, 1, id="by Kafka and then by hand"),
     ],
 )
-def test_the_newest_replica_leads_unless_its_first_segments_were_removed_by_hand(
+def test_recovery_elects_the_newest_replica_unless_its_first_segments_were_deleted_manually(
     epochs, configs, leader, is_survey_old, log
 ):
     log.add(*(config(2, "a", key, str(value)) for key, value in configs.items()))
@@ -296,7 +296,7 @@ def test_the_newest_replica_leads_unless_its_first_segments_were_removed_by_hand
 
 
 @pytest.mark.parametrize(("renamed_end", "leader"), [(10, 2), (5, 1)], ids=["by Kafka", "by Kafka and then by hand"])
-def test_missing_records_do_not_count_as_damage_if_segments_renamed_to_deleted_cover_them(renamed_end, leader):
+def test_a_replica_is_not_treated_as_damaged_if_its_missing_segments_have_the_deleted_suffix(renamed_end, leader):
     replica(1, {0: [0] * 10, 10: [0] * 10})
     replica(2, {0: [0] * renamed_end, **TRIMMED}, epochs=[(0, 0)])
     for path in list((DISKS[2] / "a-0").glob(f"{0:020}.*")):
@@ -316,7 +316,7 @@ def test_among_replicas_with_the_newest_messages_the_most_complete_is_elected():
 
 
 @pytest.mark.parametrize("has_tiered_storage", [False, True])
-def test_a_restored_topics_missing_first_segments_are_not_damage_if_the_cluster_has_tiered_storage(
+def test_recovery_tolerates_missing_first_segments_of_an_unknown_topic_if_tiered_storage_is_in_use(
     has_tiered_storage, log
 ):
     if has_tiered_storage:
@@ -445,7 +445,7 @@ def test_an_elr_member_is_elected_over_a_longer_diverged_replica(log):
     assert recover()[1] == {1}
 
 
-def test_an_outdated_replicas_log_start_offset_is_not_reported_as_a_record_deletion():
+def test_recovery_does_not_infer_deleted_records_from_the_log_start_offset_of_a_diverged_replica():
     replica(1, {0: [1] * 9}, epochs=[(1, 0)])
     replica(2, {0: [0] * 7})
     checkpoint(2, "log-start", 5)
@@ -479,7 +479,7 @@ def test_recovery_removes_the_index_of_a_truncated_segment_after_a_clean_shutdow
 
 
 @pytest.mark.parametrize(("second", "leader"), [(WHOLE, 2), ({0: [0]}, 1)])
-def test_recovery_prefers_an_isr_member_among_equal_replicas_and_is_not_diagnosed_as_unclean(second, leader, log):
+def test_recovery_prefers_an_isr_member_if_replicas_have_the_same_messages(second, leader, log):
     log.add(register(3), change("a", 0, replicas=[1, 2, 3], isr=[1, 2, 3], directories=[bytes(16)] * 3))
     log.add(change("a", 0, isr=[2, 3], leader=3))
     replica(1, WHOLE, epochs=[(0, 0), (1, 25)])
@@ -620,7 +620,7 @@ def test_recovery_commands_succeed_on_retry_once_an_unremovable_directory_is_mov
     assert len(saved_segments(DISKS[1], "a-0")) == 1
 
 
-def test_a_segment_that_has_grown_since_an_interrupted_recovery_is_saved_again():
+def test_a_repeated_recovery_backs_up_a_segment_again_if_the_segment_has_grown():
     replica(1, {0: [0, 1]}, epochs=[(0, 0), (1, 1)])
     for epochs in ([0, 0], [0, 0, 0]):
         shutil.rmtree(DISKS[2] / "a-0", ignore_errors=True)
@@ -657,7 +657,7 @@ def test_a_recovery_can_be_repeated_after_its_shell_commands_have_run_on_only_on
     assert (electable, len(saved_segments(DISKS[1], "a-0"))) == ({2}, 1)
 
 
-def test_a_replica_marked_for_deletion_is_logged_and_is_recovered_once_renamed_to_stray(caplog):
+def test_a_replica_is_recovered_once_its_directory_suffix_is_changed_from_delete_to_stray(caplog):
     doomed = replica(1, WHOLE, STRAY.replace("-stray", "-delete"))
     output_of("survey", DISKS[1], "--to=one")
     assert doomed.name in caplog.text

@@ -116,7 +116,7 @@ async def test_invalid_fetches_and_metadata_changes_are_rejected() -> None:
             await client.ask(AlterPartitionRequestData(), 2)
 
 
-async def test_a_broker_can_register_unfence_and_shut_down() -> None:
+async def test_log_serve_lets_a_broker_register_become_unfenced_and_shut_down() -> None:
     async with served(CONTROLLER_LOG) as client:
         request = BrokerRegistrationRequestData(broker_id=1, cluster_id=CLUSTER)
         assert (await client.ask(request, 4)).broker_epoch == 39

@@ -88,7 +88,7 @@ def recorded_replicas(image, broker_id):
 @pytest.mark.parametrize(
     "shape", [pytest.param(each, marks=[] if each in IN_CI else [pytest.mark.nightly]) for each in SHAPES]
 )
-def test_brokers_agree_with_the_log_after_each_step_and_contact_no_recorded_address(shape, trap, tmp_path):
+def test_real_brokers_follow_a_replayed_log_without_connecting_to_the_addresses_in_the_log(shape, trap, tmp_path):
     """Replays the log twice: to a broker with a new id, and to a broker whose id is in the log.
 
     Each replay uses the default controller id, unless that id is also the broker's.
@@ -116,7 +116,7 @@ def test_brokers_agree_with_the_log_after_each_step_and_contact_no_recorded_addr
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("shape", SHAPES)
-def test_brokers_started_midway_through_a_replay_agree_with_the_log(shape, tmp_path):
+def test_brokers_started_midway_through_a_replay_serve_the_metadata_in_the_log(shape, tmp_path):
     """Starts two brokers after the topics exist: one with a broker id from the log, and one with a new id.
 
     The first is started with `broker_properties`, and the second with `kafka_cluster`.
@@ -143,7 +143,7 @@ def test_a_replay_with_isolate_false_lets_a_broker_connect_to_the_addresses_in_t
 
 
 @pytest.mark.nightly
-def test_a_replay_step_that_crashes_a_real_broker_times_out_and_names_the_change(tmp_path):
+def test_a_replay_step_raises_a_timeout_that_describes_the_change_if_a_real_broker_crashes(tmp_path):
     log = open_log(DATA / "shapes/one-combined")
     with replay(log, node_id=3000) as r, kafka_cluster(tmp_path, controller=r, release="4.4", node_id=1) as kafka:
         created = next(log.history(topic="payments")).offset
@@ -155,7 +155,7 @@ def test_a_replay_step_that_crashes_a_real_broker_times_out_and_names_the_change
 
 
 @pytest.mark.nightly
-def test_a_replay_step_that_crashes_a_starting_broker_times_out_and_names_the_change(tmp_path):
+def test_a_replay_step_raises_a_timeout_that_describes_the_change_if_a_starting_broker_crashes(tmp_path):
     log = open_log(DATA / "shapes/one-combined")
     created = next(log.history(topic="payments")).offset
     with replay(log, node_id=3000, start=created - 1) as r, Lab(tmp_path, "4.4.0") as lab:

@@ -142,7 +142,7 @@ def test_log_survey_with_invalid_input_exits_2_and_writes_nothing(words, message
 
 
 @pytest.mark.integration
-def test_a_running_node_is_not_surveyed(brokers):
+def test_log_survey_exits_2_if_a_running_node_has_locked_the_directory(brokers):
     with Path("b1/.lock").open("w") as file:
         fcntl.lockf(file, fcntl.LOCK_EX)
         command = [*PYKRAFT, "log", "survey", "b1", "--to=one"]

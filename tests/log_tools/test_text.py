@@ -129,7 +129,7 @@ def test_a_dump_without_its_first_records_gets_its_image_from_the_snapshot(read,
 
 @pytest.mark.integration
 @pytest.mark.parametrize("path", [INCIDENT, DATA / "log/demo", DATA / "replay/4.4.0"], ids=lambda path: path.name)
-def test_an_excerpt_has_the_leaders_isrs_and_fencing_of_the_whole_log(path, read, caplog):
+def test_leaders_and_isrs_read_from_a_dump_excerpt_match_the_whole_log(path, read, caplog):
     binary, rng = open_log(path), random.Random(1)
     lines = [each for each in dump_text(binary.segments[0], "3.9").splitlines() if "NO_OP" not in each]
     moves = {each.offset: each for each in binary.history() if each.partition is not None and each.old}
@@ -163,7 +163,7 @@ def test_an_excerpt_has_the_leaders_isrs_and_fencing_of_the_whole_log(path, read
 
 
 @pytest.mark.integration
-def test_a_damaged_text_is_read_with_a_warning_or_refused(read, caplog):
+def test_a_text_dump_with_missing_or_truncated_lines_causes_a_warning_or_a_log_error(read, caplog):
     rng, lines = random.Random(2), recorded_text("4.4.0").splitlines()
     for _ in range(40):
         kept = [
@@ -189,7 +189,7 @@ def test_a_dump_is_refused_if_it_has_no_payloads_conflicting_records_or_too_many
         read(text.replace("| offset: 434 ", "| offset: 900 "))
 
 
-def test_diagnose_and_image_accept_an_excerpt_and_verify_refuses_it(tmp_path, capfd, caplog):
+def test_a_dump_excerpt_is_accepted_by_log_diagnose_and_log_image_but_refused_by_log_verify(tmp_path, capfd, caplog):
     path = tmp_path / "pasted.txt"
     path.write_text("".join(text_of(INCIDENT, "3.9").splitlines(keepends=True)[300:]))
     with caplog.at_level(logging.WARNING):
