@@ -18,7 +18,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID, ZERO_UUID, random_uuid, uuid_from_text, uuid_to_text
 
 
-def test_an_api_spec_defaults_to_the_base_release() -> None:
+def test_api_spec_returns_the_version_range_of_the_default_or_the_requested_kafka_release() -> None:
     fetch = api.spec(ApiKey.FETCH)
     assert (fetch.name, fetch.min_version, fetch.max_version, fetch.flexible_from) == ("Fetch", 0, 17, 12)
     assert fetch.listeners == {"zkBroker", "broker", "controller"}

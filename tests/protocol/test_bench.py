@@ -14,7 +14,7 @@ def case(name: str) -> codec.Case:
 
 
 @pytest.mark.integration
-def test_the_benchmark_times_pykraft_for_each_operation_of_a_case() -> None:
+def test_the_benchmark_measures_each_codec_operation_that_applies_to_a_message() -> None:
     every = [
         case("BrokerHeartbeat v1"),
         case("BrokerHeartbeat v1, looked up once"),
@@ -50,7 +50,7 @@ def test_the_benchmark_goal_fails_if_another_library_is_faster_for_any_message()
     assert codec.goal_met([case("PartitionRecord v2"), one], "kio", "decode")
 
 
-def test_the_speed_goal_against_a_lazy_decoder_must_be_met_with_and_without_field_access() -> None:
+def test_the_speed_goal_requires_beating_a_lazy_decoder_both_with_and_without_field_access() -> None:
     one = codec.Case("one", case("BrokerHeartbeat v1").value, 1, lazy={"kafka-python": "something"})
     one.times_us |= {("pykraft", "decode"): 1.0, ("kafka-python", "decode"): 6.0}
     one.times_us |= {("pykraft", "read"): 1.0, ("kafka-python", "read"): 6.0}
@@ -61,7 +61,7 @@ def test_the_speed_goal_against_a_lazy_decoder_must_be_met_with_and_without_fiel
     assert not codec.goal_met([one], "kafka-python", "decode")
 
 
-def test_mixed_benchmark_cases_vary_their_isr_sizes_and_are_exempt_from_the_speed_goal() -> None:
+def test_a_benchmark_with_varying_isr_sizes_is_exempt_from_the_speed_goal() -> None:
     one = case("mixed: MetadataResponse v12, 1 x 1000, 1 in 5 lagging")
     assert isinstance(one.value, MetadataResponseData)
     in_sync = [len(partition.isr_nodes) for partition in one.value.topics[0].partitions]

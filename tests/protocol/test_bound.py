@@ -32,7 +32,7 @@ BEFORE: Final = b"before"
 
 
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
-def test_bound_codecs_give_the_same_values_bytes_and_errors_as_decode_and_encode(cls: type[Message]) -> None:
+def test_version_specific_decoders_and_encoders_behave_like_the_decode_and_encode_methods(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)
     for version in range(cls.MIN_VERSION, cls.MAX_VERSION + 1):
         value = message_value(cls, version, rng)
@@ -92,7 +92,7 @@ def test_a_fixed_width_message_rejects_missing_or_extra_bytes() -> None:
     assert decode(unknown.encode(1)) == unknown
 
 
-def test_memoryviews_with_wider_items_are_decoded_as_bytes() -> None:
+def test_a_memoryview_of_multi_byte_items_decodes_like_the_underlying_bytes() -> None:
     raw = RequestHeaderData(request_api_key=1, request_api_version=2, correlation_id=3).encode(0)
     words = memoryview(array.array("H", raw))
     assert RequestHeaderData.decode(words, 0) == RequestHeaderData.decode(raw, 0)
@@ -147,7 +147,7 @@ def test_decode_record_behaves_the_same_once_its_decoder_is_cached() -> None:
 
 
 @pytest.mark.parametrize("version", range(BrokerHeartbeatRequestData.MAX_VERSION + 1))
-def test_a_message_of_only_numbers_is_encoded_by_struct_pack_alone(version: int) -> None:
+def test_encoding_a_broker_heartbeat_calls_no_c_function_except_len_and_struct_pack(version: int) -> None:
     """This must hold in every version, because each broker sends a heartbeat every two seconds."""
     encode, called = BrokerHeartbeatRequestData.encoder(version), list[str]()
     sys.setprofile(lambda _, event, function: called.append(function.__name__) if event == "c_call" else None)

@@ -15,7 +15,7 @@ GAP_MAX: Final = 5
 
 
 @pytest.mark.parametrize("release", ["3.4.1", "4.4.0"])
-def test_the_fields_of_a_frame_cover_its_bytes(release: str) -> None:
+def test_the_byte_ranges_of_the_parsed_fields_span_the_frame_with_only_small_gaps(release: str) -> None:
     for line in (DATA / f"wire/kraft-broker-{release}.jsonl").read_text().splitlines():
         row = json.loads(line)
         frame = bytes.fromhex(row["frame"])

@@ -137,7 +137,7 @@ def test_trailing_bytes_are_ignored_and_counted() -> None:
     assert (response.header.correlation_id, response.trailing_bytes) == (7, 2)
 
 
-def test_an_ambiguous_size_prefix_is_resolved_so_that_no_bytes_trail() -> None:
+def test_decode_frame_decodes_a_size_prefixed_response_whose_correlation_id_also_looks_like_a_size() -> None:
     """This response's correlation id looks like a size prefix, because it equals the number of bytes after it."""
     body = ApiVersionsResponseData(api_keys=[ApiVersion(0, 0, 0)] * 2)
     raw = frame.encode_response(18, 0, 18, body)

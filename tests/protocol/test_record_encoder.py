@@ -93,7 +93,7 @@ def test_bulk_encoding_keeps_the_order_of_mixed_record_types_and_versions() -> N
     assert encode_records(records) == one_by_one(records)
 
 
-def test_bulk_encoding_is_correct_beyond_the_limit_of_cached_templates() -> None:
+def test_encode_records_matches_one_by_one_encoding_even_if_the_template_cache_is_full() -> None:
     records = []
     for leader in range(MODELS_MAX + 5):
         one = change()

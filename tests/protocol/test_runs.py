@@ -206,7 +206,7 @@ def test_bulk_encoding_reports_the_path_of_a_uuid_that_is_too_short() -> None:
         FetchRequestData(forgotten_topics_data=topics).encode(17)
 
 
-def test_an_element_of_the_wrong_type_is_named_in_the_error() -> None:
+def test_encoding_an_array_element_of_the_wrong_type_raises_an_error_with_the_elements_index() -> None:
     partitions: list[Any] = [partition(number) for number in range(1000)]
     metadata(partitions).encode(METADATA)
     partitions[500] = 7
@@ -277,7 +277,7 @@ def same(reads: codec_runs.ReadRuns, writes: codec_runs.WriteRuns, partitions: l
 
 
 @pytest.mark.integration
-def test_the_number_of_compiled_struct_shapes_is_limited() -> None:
+def test_the_codec_compiles_code_for_a_limited_number_of_struct_layouts() -> None:
     one_by_one = Counted()
     reads, writes = reader(one_by_one), writer(one_by_one)
     total = 0
@@ -294,7 +294,7 @@ def test_the_number_of_compiled_struct_shapes_is_limited() -> None:
     assert total - one_by_one.count > codec_runs.SHAPES_MAX * 2 * 70
 
 
-def test_the_table_that_counts_struct_shapes_has_a_bounded_size() -> None:
+def test_the_frequency_table_of_struct_layouts_has_a_size_limit() -> None:
     partitions = [
         MetadataResponsePartition(replica_nodes=[0] * replicas, isr_nodes=[1] * isr)
         for replicas in range(32)
@@ -348,7 +348,7 @@ def test_bulk_decoding_does_not_read_past_the_end_of_its_array() -> None:
 
 
 @pytest.mark.parametrize("first", range(0, 126, 18))
-def test_length_bytes_that_are_regex_metacharacters_are_matched_literally(first: int) -> None:
+def test_the_regex_based_array_decoder_handles_length_bytes_that_are_regex_metacharacters(first: int) -> None:
     def fail(data: bytes, p: int, n: int) -> tuple[list[Any], int]:
         raise AssertionError(f"{n} structs are in no run")
 
@@ -361,7 +361,7 @@ def test_length_bytes_that_are_regex_metacharacters_are_matched_literally(first:
     assert reads.read(raw, 0, len(topics)) == (topics, len(raw))
 
 
-def test_bulk_coding_resumes_after_a_struct_with_an_unknown_shape() -> None:
+def test_the_array_fast_path_resumes_after_an_element_with_a_different_layout() -> None:
     partitions = [partition(number) for number in range(1000)]
     one_by_one = Counted()
     reads, writes = reader(one_by_one), writer(one_by_one)
@@ -375,7 +375,7 @@ def test_bulk_coding_resumes_after_a_struct_with_an_unknown_shape() -> None:
 
 
 @pytest.mark.integration
-def test_concurrent_threads_can_compile_new_shapes_safely() -> None:
+def test_arrays_round_trip_while_several_threads_compile_code_for_new_struct_layouts() -> None:
     one_by_one = Counted()
     reads, writes = reader(one_by_one), writer(one_by_one)
     wrong: list[object] = []
@@ -418,7 +418,9 @@ def test_disabling_bulk_array_handling_removes_it_from_the_generated_code() -> N
         assert done.stdout.strip() == expected
 
 
-def test_alternating_shapes_are_decoded_without_the_slow_fallback(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_partitions_with_alternating_isr_sizes_are_decoded_without_the_slow_fallback(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(careful, "FIELDS_MAX", 0)
     partitions = [
         MetadataResponsePartition(

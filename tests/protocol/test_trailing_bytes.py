@@ -17,7 +17,7 @@ API_VERSIONS = bytes.fromhex("0012000000000005ffff")
 
 
 @pytest.mark.integration
-def test_the_controller_simulated_broker_and_journal_ignore_trailing_bytes():
+def test_the_controller_and_a_simulated_broker_ignore_trailing_bytes_in_a_request():
     with controller() as c, simulated_brokers(c, 1) as (broker,):
         for port in (broker.controller[1], broker.port):
             with BlockingConnection("127.0.0.1", port, "test", 30.0) as connection:
