@@ -484,7 +484,7 @@ def test_control_records_round_trip_at_varint_size_boundaries(size):
     assert (data, decode_batch(data).values) == (described_batch([bytes(size)], 0, 1, 0, control_type=2), [bytes(size)])
 
 
-def test_batch_attribute_constants_match_the_declarative_layout():
+def test_batch_attribute_constants_match_the_bit_flags_in_the_batch_format_definition():
     for name in ("delete_horizon", "control", "transactional", "log_append_time"):
         flags = layout.attributes.parse(getattr(log_batch, f"{name.upper()}_ATTRIBUTE").to_bytes(2))
         assert [key for key, value in flags.items() if value and key != "_io"] == [name]
@@ -496,7 +496,7 @@ def test_the_declarative_layout_parses_null_empty_and_non_empty_keys_and_values(
     assert (body.key, body.value) == (data, data)
 
 
-def test_the_declarative_batch_layout_parses_each_control_record_type_to_its_name():
+def test_the_batch_format_definition_has_the_same_control_record_types_as_the_enum():
     assert [layout.control_key.parse(each.to_bytes(4)).type for each in ControlRecordType] == [
         each.name for each in ControlRecordType
     ]

@@ -78,7 +78,7 @@ def test_a_flipped_byte_is_reported_with_its_batch_position_and_nothing_is_trunc
 
 
 @pytest.mark.integration
-def test_a_file_cut_anywhere_keeps_all_whole_batches(path: Path) -> None:
+def test_opening_a_segment_truncated_at_any_byte_keeps_all_complete_batches(path: Path) -> None:
     for size in places(len(CONTENT) + 1):
         path.write_bytes(CONTENT[:size])
         whole = bisect_right([*STARTS[1:], len(CONTENT)], size)

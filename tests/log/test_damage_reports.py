@@ -137,7 +137,7 @@ def test_a_batch_length_smaller_than_the_header_counts_as_corruption_and_not_as_
 
 
 @pytest.mark.parametrize("attributes", [0, 0x10, 0x20, 0x30, 0x40, 0x60])
-def test_only_the_control_flag_makes_a_control_batch(attributes):
+def test_is_control_depends_only_on_the_control_bit_of_the_batch_attributes(attributes):
     assert read_header(framed(bytes(9), 1, attributes)).is_control is (attributes in (0x20, 0x30, 0x60))
 
 
@@ -230,7 +230,7 @@ def test_recovery_finds_an_intact_batch_after_the_damage_across_read_page_bounda
 
 
 @before_it
-def test_a_torn_tail_that_contains_a_truncated_batch_still_counts_as_torn(tmp_path, before):
+def test_a_partial_last_batch_is_treated_as_a_torn_write_even_if_it_embeds_another_partial_batch(tmp_path, before):
     for left in range(55, 72):
         assert why_not_torn(tmp_path, before, LARGE[:99] + batch(9)[:left]) is None
 
@@ -248,5 +248,5 @@ def test_corruption_in_an_open_log_is_reported_with_its_position_and_offset(tmp_
 
 
 @pytest.mark.parametrize("size", [3, 4])
-def test_recovery_does_not_count_a_batch_without_its_first_byte_as_intact(tmp_path, size):
+def test_the_search_for_intact_batches_in_a_damaged_tail_ignores_a_batch_missing_its_first_byte(tmp_path, size):
     assert why_not_torn(tmp_path, batch(7, [bytes(size)]), LARGE[1:]) == [8 * 256]

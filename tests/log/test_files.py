@@ -50,7 +50,7 @@ with MetadataLog.open(Path(sys.argv[1])):
 """
 
 
-def test_a_directory_in_use_by_another_process_is_refused_and_the_process_named(tmp_path: Path) -> None:
+def test_opening_a_directory_locked_by_another_process_raises_an_error_with_the_holders_pid(tmp_path: Path) -> None:
     holder = subprocess.Popen(
         [sys.executable, "-c", HOLD, str(tmp_path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     )

@@ -23,7 +23,7 @@ CONTROL, VALUE = 0x20, bytes(200)
     ],
     ids=lambda value: "+".join(value) if isinstance(value, list) else "",
 )
-def test_an_irregular_record_is_decoded_and_each_irregularity_is_reported(attributes, body, noted):
+def test_an_unusually_encoded_record_is_decoded_and_each_deviation_is_reported(attributes, body, noted):
     found, header = [], read_header(batch_of(body, 1, 0, attributes=attributes))
     batch = decode_irregular(header, body, lambda kind, where: found.append(kind.name))
     assert (batch.values, batch.control_types, found) == ([VALUE], [2] * (attributes == CONTROL), noted)

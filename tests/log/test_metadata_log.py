@@ -380,7 +380,7 @@ def test_a_segment_fills_to_exactly_segment_bytes_and_by_default_rolls_at_1_gib_
     assert (log.appended_bytes, LogConfig()) == (log.size, LogConfig(2**30, 604_800_000))
 
 
-def test_skipping_no_op_batches_still_reports_their_bytes_as_progress_and_yields_control_batches(tmp_path):
+def test_batch_iteration_includes_skipped_no_op_batches_in_the_reported_progress(tmp_path):
     control = encode_control_batch([(2, b"x")], base_offset=40, leader_epoch=1, timestamp_ms=TIMESTAMP_MS)
     with MetadataLog.open(tmp_path) as log:
         log.append([*map(batch, range(40)), control])
@@ -391,7 +391,7 @@ def test_skipping_no_op_batches_still_reports_their_bytes_as_progress_and_yields
         assert (log.control_offsets, log.recovery.batches, len(list(log.iter_batches()))) == ([40], 41, 41)
 
 
-def test_progress_while_opening_accumulates_across_segments(tmp_path):
+def test_opening_a_log_reports_progress_as_the_total_bytes_read_across_segments(tmp_path):
     with MetadataLog.open(tmp_path, LogConfig(segment_ms=1)) as log:
         log.append([batch(each, at_ms=2 * each) for each in range(3)])
     reported = []

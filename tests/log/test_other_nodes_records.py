@@ -66,7 +66,7 @@ def test_receiving_the_leaders_snapshot_restarts_the_log_at_its_offset(tmp_path:
         assert (log.start_offset, log.end_offset, log.snapshots) == (50, 51, [snapshot])
 
 
-def test_a_snapshot_that_arrives_damaged_changes_nothing(tmp_path: Path) -> None:
+def test_a_corrupt_snapshot_received_from_another_node_is_discarded(tmp_path: Path) -> None:
     snapshot, content = snapshot_of_another_node(tmp_path / "other")
     with MetadataLog.open(tmp_path / "own") as log:
         fill(log)

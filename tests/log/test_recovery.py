@@ -84,7 +84,9 @@ def test_a_torn_first_batch_is_truncated_to_an_empty_log(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("at", range(len(LAST)))
-def test_a_flipped_bit_in_the_last_batch_is_damage(tmp_path: Path, at: int) -> None:
+def test_a_flipped_bit_in_the_last_batch_is_reported_as_corruption_and_not_as_a_torn_write(
+    tmp_path: Path, at: int
+) -> None:
     """A crash cannot leave a complete batch with a wrong CRC, so this is acknowledged data and not a torn tail."""
     if 12 <= at < 16:
         return  # The leader epoch, which the CRC does not cover: leader-epoch-checkpoint has it.
@@ -271,7 +273,9 @@ def test_a_full_length_batch_counts_as_torn_only_if_it_ends_in_at_least_64_secto
         (LAST[:16] + b"\1", False),
     ],
 )
-def test_each_complete_field_of_a_partial_header_is_validated(tmp_path, monkeypatch, tail, is_torn):
+def test_a_partial_batch_header_is_treated_as_a_torn_write_only_if_its_complete_fields_are_valid(
+    tmp_path, monkeypatch, tail, is_torn
+):
     monkeypatch.setattr(recovery, "_PAGE_BYTES", 5)
     content = KEPT + tail + bytes(99)
     assert_torn(tmp_path, content) if is_torn else assert_corrupt(tmp_path, content, len(KEPT), 3)
@@ -298,7 +302,9 @@ def test_only_log_files_with_a_twenty_digit_name_are_loaded_as_segments(tmp_path
 
 @pytest.mark.parametrize("damaged", range(3))
 @pytest.mark.parametrize("good_batches", [0, 1])
-def test_truncate_damaged_moves_everything_from_the_damage_on_into_damaged_files(tmp_path, damaged, good_batches):
+def test_the_truncate_damaged_option_saves_the_removed_bytes_in_files_with_the_damaged_suffix(
+    tmp_path, damaged, good_batches
+):
     size, end = len(batch(0)), 2 * damaged + good_batches
     whole = bytearray(b"".join(map(batch, range(6))))
     whole[end * size + 16] = 7

@@ -51,7 +51,7 @@ def test_a_truncated_batch_is_reported_with_its_position_and_its_offset_if_reada
         assert raised.value.position == len(batch(7))
 
 
-def test_a_scan_yields_only_the_first_and_last_batch_of_a_no_op_run_but_checks_every_crc(tmp_path):
+def test_a_scan_checks_the_crcs_of_the_no_op_batches_that_it_skips(tmp_path):
     batches = [batch(offset, at_ms=500 * offset) for offset in range(300)]
     with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
         size = os.write(opened.fd, b"".join(batches))
@@ -63,9 +63,7 @@ def test_a_scan_yields_only_the_first_and_last_batch_of_a_no_op_run_but_checks_e
 
 
 @pytest.mark.parametrize(("count", "step"), [(9, 4), (16, 4), (17, 8), (32, 8), (33, 16)])
-def test_a_lookup_starts_at_an_index_entry_and_the_interval_doubles_when_the_index_is_full(
-    tmp_path, monkeypatch, count, step
-):
+def test_the_spacing_of_offset_index_entries_doubles_whenever_the_index_is_full(tmp_path, monkeypatch, count, step):
     monkeypatch.setattr(segment, "INDEX_ENTRIES_MAX", 5)
     pread, positions = os.pread, []
     with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:

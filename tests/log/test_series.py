@@ -19,7 +19,7 @@ def series(values, times_ms=None, first=7):
     return [batch(first + at, [each], at_ms=times_ms[at] if times_ms else 10 + at) for at, each in enumerate(values)]
 
 
-def test_consecutive_small_batches_are_joined_into_one_that_keeps_their_positions():
+def test_merging_consecutive_small_batches_preserves_each_batchs_value_timestamp_and_position():
     values, before = [change(4), NO_OP, change(127), change(60)], batch(6)
     batches = series(values)
     data = before + b"".join(batches) + batch(11, [change(128)])
@@ -52,14 +52,14 @@ def test_consecutive_small_batches_are_joined_into_one_that_keeps_their_position
     ],
     ids=lambda _: "",
 )
-def test_joining_batches_stops_at_an_incompatible_batch_and_requires_at_least_three_batches(other):
+def test_merging_consecutive_batches_stops_at_an_incompatible_batch(other):
     batches = series([change()] * 3)
     assert joined.join(b"".join(batches) + other, 0).record_count == 3
     assert joined.join(b"".join(batches) + other, len(batches[0])) is None
 
 
 @pytest.mark.parametrize(("no_ops", "count"), [(23, 26), (24, 3)])
-def test_batches_are_joined_only_up_to_the_start_of_24_consecutive_no_op_batches(no_ops, count):
+def test_merging_batches_stops_before_a_sequence_of_24_no_op_batches(no_ops, count):
     batches = series([change()] * 3 + [NO_OP] * no_ops, [5] * 27)
     assert joined.join(b"".join(batches), 0).record_count == count
     assert (joined.join(b"".join(batches[3:]), 0) is None) == (no_ops == 24)
@@ -78,13 +78,13 @@ def test_batches_are_joined_only_up_to_the_start_of_24_consecutive_no_op_batches
         (range(600), 512),
     ],
 )
-def test_run_length_groups_3_to_512_no_op_batches_with_ordered_timestamps_within_one_hour(times_ms, count):
+def test_run_length_counts_3_to_512_consecutive_no_op_batches_in_time_order_within_one_hour(times_ms, count):
     before, run = batch(6, [bytes(5000)]), b"".join(series([NO_OP] * len(times_ms), times_ms))
     assert run_length(before + run, len(before)) == count
     assert [(offset, time_ms) for offset, _, time_ms in run_rows(run)] == list(enumerate(times_ms, 7))
 
 
-def test_a_no_op_run_ends_before_a_corrupt_or_truncated_batch():
+def test_the_no_op_fast_path_stops_before_a_corrupt_or_truncated_batch():
     run = b"".join(series([NO_OP] * 7))
     for at in range(4 * 72, 5 * 72):
         for bit in (0x01, 0x80):
@@ -106,23 +106,23 @@ def test_scanning_a_segment_covers_each_offset_once_for_any_read_chunk_size(tmp_
     assert len(found) == 5 or chunk_bytes < len(data)
 
 
-def test_no_op_batches_with_the_same_wrong_crc_bit_do_not_form_a_run():
+def test_the_no_op_fast_path_rejects_batches_that_all_have_the_same_crc_bit_flipped():
     for bit in (1 << each for each in range(8)):
         run = b"".join(each[:20] + bytes([each[20] ^ bit]) + each[21:] for each in series([NO_OP] * 4))
         assert run_length(run, 0) == 0
 
 
 @pytest.mark.parametrize(("left", "count"), [(5, 5), (4, 4), (3, 3)])
-def test_a_no_op_run_ends_before_the_offset_overflows(left, count):
+def test_the_no_op_fast_path_stops_before_the_offset_overflows_int64(left, count):
     assert run_length(b"".join(series([NO_OP] * min(5, left + 1), first=2**63 - 1 - left)), 0) == count
 
 
-def test_at_most_1024_batches_are_joined():
+def test_merging_consecutive_batches_stops_after_1024_batches():
     data = b"".join(series([change()] * 1030, range(10**12, 10**12 + 1030), first=10**10 + 999))
     assert joined.join(data, 0).record_count == 1024
 
 
-def test_a_batch_is_not_joined_to_the_preceding_batches_if_any_of_its_framing_bytes_is_changed():
+def test_merging_consecutive_batches_stops_at_a_batch_with_an_altered_framing_byte():
     batches = series([change()] * 4, [10**12] * 4)
     for at in set(range(len(batches[3]))) - {69, 70, 71}:  # The fields of the change may have any value.
         for value in {(batches[3][at] + each) % 256 for each in (-1, 1)}:
@@ -134,7 +134,7 @@ def test_a_batch_is_not_joined_to_the_preceding_batches_if_any_of_its_framing_by
 
 
 @pytest.mark.parametrize("position", [0, 1, 12, 16, 28, 77, 255, 1000])
-def test_joinable_batches_and_no_op_runs_are_found_at_any_position(position):
+def test_consecutive_partition_change_or_no_op_batches_are_detected_at_any_buffer_position(position):
     changes, run = (b"".join(series([each] * 5)) for each in (change(), NO_OP))
     found = joined.join(bytes(position) + changes + run[:71], position)
     assert (found.record_count, found.size, len(list(found.parts(0)))) == (5, len(changes), 5)

@@ -95,7 +95,7 @@ def test_a_full_disk_leaves_no_part_of_a_snapshot(tmp_path: Path, file_size_limi
         assert log.snapshots == [(1, 1)]
 
 
-def test_a_log_that_begins_after_0_needs_a_snapshot(tmp_path: Path) -> None:
+def test_opening_a_log_that_starts_after_offset_0_fails_unless_a_snapshot_covers_the_gap(tmp_path: Path) -> None:
     directory = log_from_offset_100(tmp_path)
     with pytest.raises(LogStateError, match="starts at offset 100 and no checkpoint"):
         MetadataLog.open(tmp_path)
@@ -245,7 +245,7 @@ def test_a_reader_keeps_reading_a_segment_that_retention_has_deleted(tmp_path: P
         assert [next(batches).header.base_offset for _ in range(6)] == [1, 2, 3, 4, 5, 6]
 
 
-def test_damage_that_appears_while_the_log_is_open_is_not_served(tmp_path: Path) -> None:
+def test_read_raises_corrupt_log_error_for_a_batch_that_was_corrupted_after_the_log_was_opened(tmp_path: Path) -> None:
     with MetadataLog.open(tmp_path) as log:
         log.append([batch(0), batch(1, [b"second"]), batch(2)])
         path = log.directory / f"{0:020d}.log"
@@ -303,7 +303,7 @@ def test_control_batch_offsets_are_cleared_when_the_log_restarts_at_a_later_snap
         assert (log.control_offsets, log.recovery.started_over_at) == ([], (5, 1))
 
 
-def test_a_directory_with_only_snapshots_starts_the_log_at_the_latest(tmp_path):
+def test_a_log_with_snapshots_but_no_segments_starts_at_the_offset_of_the_latest_snapshot(tmp_path):
     for offset, epoch in (5, 1), (7, 2), (9, 3):
         write_checkpoint(directory_of(tmp_path), offset, epoch)
     with MetadataLog.open(tmp_path) as log:
@@ -339,7 +339,7 @@ def test_a_snapshot_may_be_at_any_point_from_the_start_of_the_log_to_its_end(tmp
         snapshot(log, offset, epoch)
 
 
-def test_the_header_of_a_snapshot_may_share_its_batch_with_the_voters(tmp_path):
+def test_a_snapshot_header_is_readable_if_its_batch_also_has_kraft_version_and_voters_records(tmp_path):
     records = [(5, b"version"), (6, b"voters")]
     writer = CheckpointWriter(
         tmp_path, OffsetAndEpoch(1, 1), last_contained_timestamp_ms=77, timestamp_ms=0, quorum_records=records
