@@ -200,7 +200,9 @@ def test_applying_decoded_records_shares_equal_replica_isr_and_directory_tuples(
     assert first.directories is second.directories
 
 
-def test_the_caches_of_shared_lists_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_caches_that_deduplicate_replica_and_directory_lists_have_a_size_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(replay, "SHARED_MAX", 8)
     monkeypatch.setattr(partition_merge, "SHARED_MAX", 8)
     values = [TOPIC]

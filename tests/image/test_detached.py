@@ -30,14 +30,14 @@ INNER = attrgetter("inner")
         (msgspec.defstruct("Struct", ["inner"]), INNER),
     ],
 )
-def test_a_detached_copy_is_not_affected_by_later_changes(wrap, unwrap):
+def test_a_detached_copy_is_not_affected_by_later_changes_to_the_original(wrap, unwrap):
     original = {1: 1}
     copied = detached(wrap(original))
     original[2] = 2
     assert list(unwrap(copied)) == [1]
 
 
-def test_a_detached_copy_preserves_shared_references():
+def test_an_object_that_is_referenced_twice_is_copied_only_once():
     shared = {1}
     first, second = detached([shared, shared])
     shared.add(2)

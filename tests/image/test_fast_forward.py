@@ -74,7 +74,7 @@ def test_fast_forward_gives_the_same_image_as_record_by_record_replay(seed, cach
 
 
 @pytest.mark.parametrize(("topic_id", "number"), [(B, 0), (A, 2)])
-def test_a_change_of_an_unknown_partition_fails_at_its_offset(topic_id, number):
+def test_a_change_to_an_unknown_partition_raises_replay_error_with_the_record_offset(topic_id, number):
     image = replayed(topic(A))
     batch = [
         PartitionChangeRecord(partition_id=0, topic_id=A),

@@ -61,7 +61,7 @@ def test_the_metadata_version_determines_the_record_versions(
         ("is_directory_assignment_supported", 17),
     ],
 )
-def test_each_capability_is_enabled_from_its_level_on(name: str, since: int) -> None:
+def test_each_feature_is_supported_starting_with_the_metadata_version_that_introduced_it(name: str, since: int) -> None:
     assert [version.value for version in V if getattr(version, name)] == list(range(since, max(V) + 1))
 
 

@@ -166,7 +166,7 @@ def test_a_partition_change_keeps_each_replicas_directory(
     assert image.topics_by_name["a"].partitions[0].directories == expected
 
 
-def test_the_leaderless_not_preferred_and_reassigning_indexes_follow_changes() -> None:
+def test_replay_tracks_partitions_with_no_leader_a_non_preferred_leader_or_a_reassignment() -> None:
     image = with_topic()
     key = TopicPartition(T1, 0)
     apply(image, PartitionChangeRecord(0, T1, leader=-1, isr=[2]))
@@ -225,7 +225,7 @@ def test_creating_and_then_deleting_a_topic_produces_no_delta() -> None:
     assert image.take_delta() is None
 
 
-def test_the_delta_of_a_removed_topic_has_all_its_partitions() -> None:
+def test_the_delta_of_a_topic_deletion_contains_the_topics_original_partitions() -> None:
     image = with_topic()
     before = dict(image.topics_by_name["a"].partitions)
     delta = delta_of(
@@ -416,7 +416,7 @@ def test_a_record_for_an_unknown_topic_or_controller_changes_nothing(record) -> 
     assert contents(image) == before
 
 
-def test_clearing_the_elr_of_a_topic_leaves_that_of_another() -> None:
+def test_clearing_one_topics_elr_does_not_affect_other_topics() -> None:
     image = with_topic(TopicRecord(name="other", topic_id=T2), partition(0, T2))
     apply(
         image, *(PartitionChangeRecord(partition_id=0, topic_id=key, eligible_leader_replicas=[2]) for key in (T1, T2))

@@ -298,7 +298,7 @@ def test_no_snapshot_is_taken_inside_a_transaction() -> None:
     ]
 
 
-def test_a_snapshot_has_a_topic_that_is_changed_and_deleted_after_its_offset() -> None:
+def test_a_snapshot_still_contains_a_topic_that_is_deleted_while_the_snapshot_is_being_written() -> None:
     topic = TopicRecord(name="t0", topic_id=topic_id(0))
     image = image_of([level(MetadataVersion.IBP_3_9_IV0), topic, partition(0, 0), partition(0, 1)])
     expected, cursor = snapshot_contents(image), SnapshotCursor(image)
