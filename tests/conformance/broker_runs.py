@@ -1,4 +1,4 @@
-"""Runs broker cases against a simulated broker, with or without a mutant."""
+"""Runs broker conformance cases against a simulated broker, with or without an injected defect (a mutant)."""
 
 from __future__ import annotations
 

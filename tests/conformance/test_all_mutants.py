@@ -1,4 +1,4 @@
-"""Nightly tests that run the conformance suite with each mutant (injected defect). No unrelated case may fail."""
+"""Nightly tests that a defect injected for one conformance case does not make unrelated cases fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A controller fails no MUST case for differing from Kafka in ways that no broker or client depends on."""
+"""Mandatory conformance cases tolerate differences from Kafka that no broker or client depends on.
+
+The controller shuffles ISRs, elects other eligible leaders, reorders results and lists extra endpoints.
+"""
 
 import random
 

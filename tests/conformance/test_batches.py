@@ -1,4 +1,4 @@
-"""The suite reads every batch that Kafka's reader accepts, and notes each irregularity."""
+"""The conformance suite decodes unusual batches that Kafka can read, and records how each deviates."""
 
 import random
 

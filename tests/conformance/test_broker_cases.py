@@ -1,4 +1,7 @@
-"""Each KRaft and ZooKeeper-mode broker case passes with a simulated broker, and fails with its mutant."""
+"""Each broker conformance case passes on a simulated broker and detects its mutant (an injected defect).
+
+This covers the cases for both KRaft mode and ZooKeeper mode.
+"""
 
 from __future__ import annotations
 

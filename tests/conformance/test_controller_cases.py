@@ -1,4 +1,4 @@
-"""Every controller conformance case passes on pykraft, and fails when its mutant changes a response.
+"""pykraft fails no controller conformance case, and each case detects its mutant (an injected defect).
 
 pykraft emulates Kafka 3.9, or else the first release that the case applies to. With PYKRAFT_PROFILE=nightly, every
 release is tested.

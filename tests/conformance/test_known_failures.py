@@ -1,4 +1,8 @@
-"""Lists of known failures: a passing case fails the run if it is in the user's list, but not if it is in Kafka's."""
+"""Tests the conformance suite's lists of known failures.
+
+An unexpected pass fails the suite if the case is in the user's list, unless the case has been made less strict. Cases
+in the bundled list for Apache Kafka may pass.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cases about migrations from ZooKeeper pass on pykraft, and each fails with its mutant."""
+"""The ZooKeeper migration cases pass on pykraft, and each detects its mutant (an injected defect)."""
 
 from __future__ import annotations
 

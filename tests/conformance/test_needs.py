@@ -1,7 +1,8 @@
-"""Each controller case declares exactly the APIs and versions that it needs.
+"""Tests that controller conformance cases declare exactly the APIs and versions that they need.
 
-Every build runs each case with only the oldest versions that it declares. PYKRAFT_PROFILE=nightly adds the slow group
-C-TIM, the newest versions, every release, and the proof that the case cannot do with less.
+By default, the cases run with only their oldest declared versions, and only the group C-PID is checked for unneeded
+declarations. PYKRAFT_PROFILE=nightly checks every group for those, and adds the slow group C-TIM, the newest versions
+and every release.
 """
 
 from dataclasses import replace

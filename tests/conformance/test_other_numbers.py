@@ -1,4 +1,4 @@
-"""A controller whose epochs or timing differ from Kafka's in ways that no node relies on fails no MUST case."""
+"""Mandatory conformance cases tolerate a controller with valid epochs or timing that differ from Kafka's."""
 
 from collections import Counter
 

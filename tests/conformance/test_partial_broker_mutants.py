@@ -1,4 +1,4 @@
-"""A broker that breaks only a part of a rule fails that rule's case."""
+"""A conformance case fails even if the broker violates only part of the rule that the case tests."""
 
 from __future__ import annotations
 

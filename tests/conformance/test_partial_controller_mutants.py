@@ -1,4 +1,4 @@
-"""A controller that breaks a rule only for some data, at some moment or in some version fails that rule's case."""
+"""A conformance case fails even if the controller violates its rule only for some data, times or versions."""
 
 from __future__ import annotations
 

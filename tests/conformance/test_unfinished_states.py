@@ -1,4 +1,4 @@
-"""The failover and restart cases fail a new quorum leader that does not rebuild its in-memory state."""
+"""The failover and restart cases detect a new quorum leader that does not rebuild its in-memory state."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,7 @@
-"""Nightly: pykraft passes all cases after six restarts, with one voter and with three."""
+"""Nightly tests that run the controller and migration conformance cases after six leader restarts.
+
+With one voter and with three, no case may fail and more than 90% must pass rather than be skipped.
+"""
 
 from functools import partial
 

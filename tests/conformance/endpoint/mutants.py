@@ -1,4 +1,4 @@
-"""Mutants of pykraft's broker, with one wrong behaviour each: it misreads a request, or changes its response."""
+"""Defective variants (mutants) of pykraft's broker. Each misreads a request or alters a response."""
 
 from contextlib import contextmanager
 from typing import Any, NamedTuple
