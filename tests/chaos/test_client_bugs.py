@@ -1,7 +1,7 @@
-"""Chaos runs detect known Kafka client bugs in the affected client release, and not in the fixed release.
+"""Chaos runs detect known Kafka client bugs in the affected client release.
 
-No broker response is edited to provoke a bug. The clients are installed from their package registries into a temporary
-directory.
+A fixed release or another client library serves as the control. No broker response is edited to provoke a bug. The
+clients are installed from their package registries into a temporary directory.
 """
 
 import shutil

@@ -1,6 +1,6 @@
-"""Tests that clients notice each broker fault that lasts for a while, such as a freeze.
+"""Tests that clients notice broker faults that last for a while, such as a freeze.
 
-A chaos run whose only fault affects no traffic has no verdict.
+A chaos run is inconclusive if its only fault affects no traffic.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""Each named fault affects clients and metadata as described, and ending the fault undoes the effect."""
+"""Tests how chaos faults such as broker kills, freezes and network partitions affect clients and metadata."""
 
 import socket
 import sys
