@@ -1,4 +1,4 @@
-"""The log commands report nothing false about a text dump from which `grep` has removed records."""
+"""Tests the log commands and test clusters on text dumps from which `grep` has removed records."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""`pykraft log survey`: its file, its refusals, and how it reads segments."""
+"""Tests `pykraft log survey`, which summarizes a node's data directories in a file for `log recover`."""
 
 import fcntl
 import gzip

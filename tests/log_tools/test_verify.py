@@ -1,4 +1,4 @@
-"""`log verify` reports nothing for an intact log, and the position of each damage otherwise."""
+"""`log verify` reports nothing for an intact log, and reports where a damaged log is damaged."""
 
 from __future__ import annotations
 
