@@ -1,4 +1,4 @@
-"""`pykraft protocol` prints one result line for each input line, however malformed."""
+"""`pykraft protocol` prints one result line for each non-blank input line, even a malformed one."""
 
 from __future__ import annotations
 

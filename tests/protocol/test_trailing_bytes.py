@@ -1,4 +1,7 @@
-"""Every component that decodes requests ignores bytes after the body, as Kafka does."""
+"""The controller and simulated brokers ignore bytes after a request's body, as Kafka does.
+
+The request journal blanks these bytes in a request with secrets, and `pykraft protocol frame` counts them.
+"""
 
 import json
 import subprocess
