@@ -1,4 +1,4 @@
-"""Kafka's own kafka-dump-log reads the checkpoints we write, and we read and write back the one it made."""
+"""kafka-dump-log can read a snapshot that pykraft writes from a real controller's log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A failing disk or a closed log gives a typed error, and leaves the log's files as they were."""
+"""Tests the log's handling of disk errors, directory lock conflicts and snapshot operations after `close`."""
 
 import errno
 import fcntl

@@ -1,4 +1,4 @@
-"""Acknowledged appends survive a `kill -9` at any moment."""
+"""Acknowledged appends survive when the writing process gets SIGKILL after a random number of appends."""
 
 from __future__ import annotations
 

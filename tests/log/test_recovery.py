@@ -1,4 +1,7 @@
-"""Opening a log after a crash truncates a torn tail, but reports any other damage without truncating it."""
+"""Opening a log after a crash truncates a partly written last batch, and reports other damage as an error.
+
+With `truncate_damaged`, the log is truncated at that damage instead.
+"""
 
 from __future__ import annotations
 

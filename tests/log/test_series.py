@@ -1,4 +1,7 @@
-"""The bulk readers for NoOp runs and for series of small batches stop exactly at the first batch that differs."""
+"""Tests the fast paths that read many consecutive NoOpRecord batches or small batches at once.
+
+They must stop exactly at the first incompatible batch.
+"""
 
 import pytest
 from crc32c import crc32c
