@@ -64,7 +64,7 @@ def cluster():
         ([[DELETE], [UnregisterBrokerRecord(broker_id=1)], [register(1, fenced=True)]], {}),
     ],
 )
-def test_replicas_removed_while_a_broker_is_fenced_are_reported_when_it_returns(cluster, meanwhile, expected):
+def test_a_returning_broker_is_reported_if_it_missed_replica_deletions_while_fenced(cluster, meanwhile, expected):
     assert cluster.commit(FENCE) == {"FENCED_BROKER_LISTED": "fenced broker 1"}
     assert [cluster.commit(*each) for each in meanwhile] == [{}] * len(meanwhile)
     assert cluster.commit(UNFENCE) == expected
@@ -78,9 +78,7 @@ def test_a_topic_recreated_over_a_stray_replica_is_reported_once(cluster):
 
 
 @pytest.mark.parametrize(("ending", "expected"), [(FENCE, STRAY), (register(1), {})])
-def test_undeleted_replicas_are_reported_as_stray_if_their_broker_is_fenced_not_if_it_reregisters(
-    cluster, ending, expected
-):
+def test_replicas_are_reported_as_stray_if_their_broker_is_fenced_before_deleting_them(cluster, ending, expected):
     assert cluster.commit(DELETE) == {}
     cluster.undeleted = [("t", 0, topic_id(5))]
     cluster.commit(ending)

@@ -192,7 +192,7 @@ ALL_COPIED: Final = {
 
 
 @pytest.mark.parametrize(("path", "text"), BAD, ids=lambda value: repr(value[:60]))
-async def test_the_migration_names_a_malformed_znode_and_waits_for_its_repair(
+async def test_the_migration_reports_a_malformed_znode_and_waits_until_the_znode_is_repaired(
     path: str, text: str, autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = sound()
@@ -247,7 +247,9 @@ async def test_unusual_znodes_that_kafka_accepts_do_not_block_the_migration(
         assert copied(h)["topics"] == ALL_COPIED["topics"]
 
 
-async def test_two_topics_with_the_same_id_prevent_claiming_zookeeper(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_migration_does_not_start_if_two_topics_have_the_same_id(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     server = sound()
     make(server, {paths.topic("twin"): json.dumps(DATA[TOPIC])})
     async with migrating_controller(server.connect()) as h:

@@ -57,7 +57,7 @@ async def test_znode_validation_waits_until_every_broker_with_replicas_has_regis
         assert len(checks) == 1
 
 
-def test_the_driver_polls_again_instead_of_claiming_zookeeper_if_the_pre_copy_check_was_skipped():
+def test_the_driver_does_not_take_over_zookeeper_if_znode_validation_was_skipped():
     harness = DriverHarness()
     harness.reach(MigrationDriverState.WAIT_FOR_BROKERS)
     harness.register_brokers([0, 1])
@@ -67,7 +67,7 @@ def test_the_driver_polls_again_instead_of_claiming_zookeeper_if_the_pre_copy_ch
 
 
 @pytest.mark.integration
-def test_like_kafka_mode_claims_zookeeper_despite_scram_users_that_3_4_cannot_migrate():
+def test_like_kafka_mode_takes_over_zookeeper_even_if_3_4_cannot_migrate_the_scram_users():
     credential = "salt=c2FsdA==,stored_key=a2V5,server_key=a2V5,iterations=4096"
     user = json.dumps({"version": 1, "config": {"SCRAM-SHA-256": credential}})
     with testing.kafka_migration(simulated=True, like_kafka=True, release="3.4.1") as m:
@@ -81,7 +81,7 @@ def test_like_kafka_mode_claims_zookeeper_despite_scram_users_that_3_4_cannot_mi
 
 
 @pytest.mark.integration
-def test_a_new_leader_skips_znode_validation_if_zookeeper_is_already_claimed(claimed, checks):
+def test_a_new_leader_skips_znode_validation_if_kraft_has_already_taken_over_zookeeper(claimed, checks):
     claimed.controller.restart()
     claimed.controller.migration.go()
     claimed.controller.migration.wait("DUAL_WRITE", timeout_s=TIMEOUT_S)

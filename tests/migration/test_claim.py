@@ -120,7 +120,7 @@ async def test_a_malformed_migration_znode_raises_an_error_with_its_path_and_adv
 # -- the claim ---------------------------------------------------------------------------------------------------
 
 
-async def test_c56_a_claim_writes_a_persistent_controller_znode_with_the_kraft_epoch(
+async def test_c56_taking_over_zookeeper_writes_a_persistent_controller_znode_with_the_kraft_epoch(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -136,7 +136,7 @@ async def test_c56_a_claim_writes_a_persistent_controller_znode_with_the_kraft_e
 
 
 @pytest.mark.parametrize("kraft_epoch", [None, -1, KRAFT_EPOCH - 1])
-async def test_a_claim_replaces_a_zookeeper_controller_or_an_older_kraft_controller(
+async def test_the_kraft_leader_takes_over_from_a_zookeeper_controller_or_an_older_kraft_controller(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, kraft_epoch: int | None
 ) -> None:
     make(server, {paths.CONTROLLER: controller(1, kraft_epoch)})
@@ -145,7 +145,7 @@ async def test_a_claim_replaces_a_zookeeper_controller_or_an_older_kraft_control
 
 
 @pytest.mark.parametrize("kraft_epoch", [KRAFT_EPOCH, KRAFT_EPOCH + 1])
-async def test_a_claim_is_refused_if_a_kraft_controller_has_the_same_or_a_later_epoch(
+async def test_taking_over_zookeeper_is_refused_if_another_kraft_controller_has_an_equal_or_later_epoch(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, kraft_epoch: int
 ) -> None:
     make(server, {paths.CONTROLLER: controller(3001, kraft_epoch)})
@@ -155,7 +155,7 @@ async def test_a_claim_is_refused_if_a_kraft_controller_has_the_same_or_a_later_
     assert text(server, paths.CONTROLLER_EPOCH) == "50"
 
 
-async def test_a_claim_is_refused_without_a_controller_epoch_znode(
+async def test_taking_over_zookeeper_is_refused_if_the_controller_epoch_znode_is_missing(
     zookeeper: MigrationZooKeeper, server: FakeZooKeeper
 ) -> None:
     server.tree.multi([Delete(paths.CONTROLLER_EPOCH, ANY_VERSION)], 0, ())
@@ -166,7 +166,7 @@ async def test_a_claim_is_refused_without_a_controller_epoch_znode(
 
 
 @pytest.mark.parametrize(("path", "content"), [(paths.CONTROLLER_EPOCH, "four"), (paths.CONTROLLER, "{")])
-async def test_a_claim_fails_with_the_path_of_a_malformed_znode(
+async def test_taking_over_zookeeper_fails_with_the_znode_path_if_a_controller_znode_is_malformed(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, path: str, content: str
 ) -> None:
     if path not in server.tree.nodes:
@@ -176,7 +176,7 @@ async def test_a_claim_fails_with_the_path_of_a_malformed_znode(
         await zookeeper.claim(LEADER)
 
 
-async def test_l21_zookeeper_can_be_claimed_twice_in_one_quorum_epoch(
+async def test_l21_a_controller_can_take_over_zookeeper_twice_in_one_quorum_epoch(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     first = await claimed(zookeeper)
@@ -186,7 +186,7 @@ async def test_l21_zookeeper_can_be_claimed_twice_in_one_quorum_epoch(
     assert text(server, paths.CONTROLLER_EPOCH) == "51"
 
 
-async def test_l21_retrying_a_claim_after_a_lost_response_does_not_bump_the_epoch_again(
+async def test_l21_the_epoch_is_bumped_once_if_taking_over_zookeeper_is_retried_after_a_lost_response(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     server.inject(Fault(FaultKind.LOSE_AFTER_APPLY, On.WRITE, paths.CONTROLLER_EPOCH))
@@ -200,14 +200,14 @@ def found(data: str, version: int) -> DataResult:
     return DataResult(data.encode(), Stat(1, 1, 1, version, 0, 0))
 
 
-def test_an_existing_claim_is_not_trusted_if_the_controller_epoch_changes_between_reads() -> None:
+def test_taking_over_zookeeper_again_is_refused_if_the_controller_epoch_changes_between_reads() -> None:
     plan = plan_claim(found("4", 4), found(controller(KRAFT_ID, KRAFT_EPOCH), 0), found("5", 5), LEADER, 1)
     assert isinstance(plan, ClaimRefusal)
     plan = plan_claim(found("5", 5), found(controller(KRAFT_ID, KRAFT_EPOCH), 0), found("5", 5), LEADER, 1)
     assert plan == AlreadyClaimed(LEADER.with_zk_controller(5, 5))
 
 
-def test_a_claim_sets_controller_epoch_then_deletes_and_recreates_the_controller_znode() -> None:
+def test_taking_over_zookeeper_bumps_the_epoch_and_then_recreates_the_controller_znode() -> None:
     plan = plan_claim(found("54", 9), found(controller(1), 3), found("54", 9), LEADER, 1)
     assert isinstance(plan, ClaimAttempt)
     assert [(type(op), op.path) for op in plan.ops] == [
@@ -220,7 +220,7 @@ def test_a_claim_sets_controller_epoch_then_deletes_and_recreates_the_controller
     assert (plan.ops[0].version, plan.ops[0].data, plan.ops[1].version) == (9, b"55", 3)
 
 
-def test_the_epoch_in_zookeeper_is_above_every_kraft_epoch_in_partition_states() -> None:
+def test_taking_over_zookeeper_sets_the_controller_epoch_znode_above_the_kraft_epoch() -> None:
     """The claim must set /controller_epoch above the KRaft epoch, which dual write puts into partition states.
 
     After a rollback, a ZooKeeper-mode controller elects no leader for a partition with a higher epoch than its own.
@@ -244,7 +244,7 @@ async def elect_in_zookeeper(server: FakeZooKeeper, broker: int, epoch: str) -> 
 
 
 @pytest.mark.parametrize("still_there", [True, False])
-async def test_c67_a_claim_is_refused_after_the_migration_was_rolled_back(
+async def test_c67_taking_over_zookeeper_is_refused_if_the_migration_was_rolled_back(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, still_there: bool
 ) -> None:
     """The reverse of KAFKA-17146: the log has migrated metadata, but a ZooKeeper controller has taken over since."""
@@ -288,7 +288,9 @@ async def test_a_first_migration_takes_over_from_any_zookeeper_controller(
         ([ZkCode.OK, ZkCode.OK, ZkCode.NODE_EXISTS], "another controller created /controller"),
     ],
 )
-def test_a_claim_that_loses_a_race_is_refused_with_the_reason(codes: Sequence[ZkCode], expected: str) -> None:
+def test_taking_over_zookeeper_is_refused_if_the_controller_znodes_change_concurrently(
+    codes: Sequence[ZkCode], expected: str
+) -> None:
     plan = plan_claim(found("4", 9), found(controller(1), 3), found("4", 9), LEADER, 1)
     assert isinstance(plan, ClaimAttempt)
     outcome = claim_result(plan, [OpResult(code) for code in codes], LEADER)
@@ -317,7 +319,7 @@ async def test_c3_only_the_last_transaction_of_a_write_updates_the_migration_zno
     assert await zookeeper.write([], same, store=False) == same
 
 
-def test_c3_a_fenced_write_checks_controller_epoch_before_the_migration_znode() -> None:
+def test_c3_a_transaction_first_checks_the_versions_of_the_controller_epoch_and_migration_znodes() -> None:
     state = LEADER.with_zk_controller(2, 5).with_migration_version(8)
     op = Create("/x")
     assert fenced([op], state, store=False) == [Check(paths.CONTROLLER_EPOCH, 5), Check(paths.MIGRATION, 8), op]
@@ -341,7 +343,9 @@ def test_c3_a_fenced_write_checks_controller_epoch_before_the_migration_znode() 
         ([ZkCode.OK, ZkCode.NO_AUTH], Rejected(-1, ZkCode.NO_AUTH)),
     ],
 )
-def test_a_transaction_is_classified_by_its_result_codes(codes: Sequence[ZkCode], expected: object) -> None:
+def test_zookeeper_result_codes_map_to_the_expected_transaction_outcome(
+    codes: Sequence[ZkCode], expected: object
+) -> None:
     assert transaction_result([OpResult(code) for code in codes]) == expected
 
 
@@ -354,7 +358,7 @@ async def test_writing_to_zookeeper_before_claiming_the_controller_role_raises_f
     assert "/x" not in server.tree.nodes
 
 
-async def test_a_write_raises_fenced_error_after_another_controller_has_claimed_zookeeper(
+async def test_a_write_raises_fenced_error_if_another_controller_has_taken_over_zookeeper(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -406,7 +410,7 @@ async def test_a_manually_deleted_migration_znode_is_recreated(
 # -- operations that do not fit ----------------------------------------------------------------------------------
 
 
-async def test_writes_are_adapted_to_the_znodes_that_actually_exist(
+async def test_a_write_succeeds_even_if_znodes_unexpectedly_exist_or_are_missing(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -498,7 +502,7 @@ def test_operations_are_split_into_transactions_within_the_count_and_size_limits
     assert max(len(part) for part in split(ops, 10_000)) < 60
 
 
-def test_repairing_a_transaction_creates_missing_parent_znodes_and_keeps_a_delete_then_create() -> None:
+def test_repairing_a_zookeeper_transaction_creates_the_missing_parent_znodes() -> None:
     ops: list[Op] = [
         Delete("/a/b", -1),
         Create("/a/b", b"1"),
@@ -522,7 +526,7 @@ def test_descendants_are_deleted_once_and_before_their_parents() -> None:
     assert [op.path for op in repaired] == ["/t/p/0/state", "/t/p/0", "/t/p/1", "/t/p", "/t"]
 
 
-def test_splitting_reserves_1024_bytes_per_transaction_for_the_fencing_operations():
+def test_splitting_a_zookeeper_write_leaves_1024_bytes_per_transaction_for_the_version_checks():
     ops = [Create("/a", bytes(100))] * 7
     limit = 1024 + 3 * request_bytes(ops[:1])
     assert [[len(part) for part in split(ops, each)] for each in (limit, limit - 1, 0)] == [
@@ -534,7 +538,7 @@ def test_splitting_reserves_1024_bytes_per_transaction_for_the_fencing_operation
 
 @pytest.mark.parametrize("broker", [KRAFT_ID - 1, KRAFT_ID, KRAFT_ID + 1])
 @pytest.mark.parametrize("epoch", [KRAFT_EPOCH - 1, KRAFT_EPOCH, KRAFT_EPOCH + 1])
-def test_a_claim_counts_as_already_made_only_for_the_same_controller_id_and_epoch(broker, epoch):
+def test_taking_over_zookeeper_is_skipped_if_the_controller_znode_has_the_leaders_id_and_epoch(broker, epoch):
     plan = plan_claim(found("5", 900), found(controller(broker, epoch), 0), found("5", int("900")), LEADER, 1)
     is_own = (broker, epoch) == (KRAFT_ID, KRAFT_EPOCH)
     assert isinstance(plan, AlreadyClaimed if is_own else ClaimAttempt if epoch < KRAFT_EPOCH else ClaimRefusal)
@@ -565,7 +569,9 @@ class Refusing:
         ([ZkCode.OK, ZkCode.BAD_VERSION], False, 10, None),
     ],
 )
-async def test_only_repairable_errors_are_retried_and_at_most_ten_times(server, codes, knows_version, count, path):
+async def test_a_zookeeper_write_is_retried_up_to_ten_times_if_the_error_is_recoverable(
+    server, codes, knows_version, count, path
+):
     port, state = Refusing(server.connect(), codes), LEADER.with_migration_version(0) if knows_version else LEADER
     with pytest.raises(RequestFailedError if path else MigrationChangedError) as raised:
         await MigrationZooKeeper(port, lambda: 1).write(operation(Create("/x")), state, store=True)
@@ -604,11 +610,11 @@ async def test_creating_the_migration_znode_is_retried_only_after_node_exists(se
 
 
 @pytest.mark.parametrize(("held", "claimed_epoch"), [(41, 43), (42, 43), (43, 44), (1001, 1002)])
-def test_a_claim_writes_one_more_than_the_higher_of_the_zookeeper_and_kraft_epochs(held, claimed_epoch):
+def test_the_new_controller_epoch_is_the_maximum_of_the_zookeeper_and_kraft_epochs_plus_one(held, claimed_epoch):
     assert plan_claim(found(str(held), 9), None, found(str(held), 9), LEADER, 1).zk_controller_epoch == claimed_epoch
 
 
-def test_a_claim_is_refused_if_either_read_of_controller_epoch_finds_no_znode():
+def test_taking_over_zookeeper_is_refused_if_the_epoch_znode_is_missing_in_either_of_two_reads():
     for before, after in (None, found("4", 9)), (found("4", 9), None):
         assert isinstance(plan_claim(before, None, after, LEADER, 1), ClaimRefusal)
 
@@ -630,12 +636,14 @@ async def test_a_rollback_is_detected_only_if_the_controller_znode_names_a_zooke
     assert isinstance(outcome, ClaimRefusal) is (kraft_epoch != 1)
 
 
-def test_a_controller_recognizes_its_own_claim_with_a_large_epoch_and_znode_version():
+def test_a_controller_recognizes_its_own_controller_znode_even_if_the_epoch_is_large():
     state, (before, after) = LEADER.with_leader(KRAFT_ID, 500), (found("501", int("300")) for _ in range(2))
     assert isinstance(plan_claim(before, found(controller(KRAFT_ID, 500), 0), after, state, 1), AlreadyClaimed)
 
 
-async def test_a_claim_that_loses_the_race_with_an_election_writes_nothing(server: FakeZooKeeper) -> None:
+async def test_taking_over_zookeeper_writes_nothing_if_another_controller_is_elected_first(
+    server: FakeZooKeeper,
+) -> None:
     port = server.connect()
     multi = port.multi
 

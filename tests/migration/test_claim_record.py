@@ -70,7 +70,7 @@ async def site():
     return site
 
 
-async def test_the_claim_record_is_stored_in_json_format_1(site):
+async def test_taking_over_zookeeper_stores_the_metadata_logs_identity_as_versioned_json(site):
     first_record = {"epoch": 2, "offset": 40, "timestamp_ms": NOW_MS + 1_000}
     assert json.loads(site.server.get(claim_record.PATH)) == {
         "format": 1,
@@ -86,30 +86,30 @@ async def test_a_log_from_an_earlier_migration_attempt_is_refused_despite_matchi
     assert (await site.guard(EARLIER_ATTEMPT)).take_refusal_to_store().logs == (NEXT,)
 
 
-async def test_a_controller_with_a_different_log_is_refused_even_before_the_first_zookeeper_sync(site):
+async def test_a_log_from_another_migration_attempt_is_refused_even_before_the_first_zookeeper_sync(site):
     site.server.set(paths.MIGRATION, MIGRATION.with_offset(-1, -1).encode())
     assert await site.refused() == [False, True]
 
 
-async def test_a_controller_with_a_different_log_is_refused_even_after_the_controller_znode_is_deleted(site):
+async def test_a_log_from_another_migration_attempt_is_refused_even_if_the_controller_znode_is_deleted(site):
     site.server.delete(paths.CONTROLLER)
     assert await site.refused() == [False, True]
 
 
-async def test_a_different_log_is_refused_even_if_later_leaders_have_not_updated_the_migration_znode(site):
+async def test_a_log_from_another_migration_attempt_is_refused_even_if_the_migration_znode_is_stale(site):
     for epoch in 3, 4:
         await site.claim(EpochStart(epoch, 300 * epoch, site.now_ms), MIGRATION.with_leader(NODE, epoch))
         site.server.set(paths.MIGRATION, MIGRATION.encode())
         assert await site.refused() == [False, True]
 
 
-async def test_no_log_is_refused_after_the_operator_accepts_data_loss(site):
+async def test_a_controller_with_a_different_metadata_log_is_allowed_if_the_operator_accepts_data_loss(site):
     site.server.set(paths.MIGRATION, MIGRATION.with_offset(50, 0).encode())
     assert await site.refused() == [False, False]
 
 
 @pytest.mark.parametrize("is_controller_deleted", [False, True])
-async def test_a_claim_record_is_ignored_after_kafka_claims_zookeeper_with_the_same_id_and_epoch(
+async def test_the_stored_log_identity_is_ignored_after_an_apache_kafka_controller_takes_over_zookeeper(
     site, is_controller_deleted
 ):
     site.roll_back_by_hand()
@@ -119,18 +119,18 @@ async def test_a_claim_record_is_ignored_after_kafka_claims_zookeeper_with_the_s
     assert await site.refused() == [False, False]
 
 
-async def test_a_claim_from_another_log_replaces_the_claim_record(site):
+async def test_taking_over_zookeeper_with_another_metadata_log_replaces_the_stored_log_identity(site):
     await site.claim(EARLIER_ATTEMPT[1])
     assert await site.refused() == [True, False]
 
 
-async def test_repeating_a_claim_leaves_its_record_and_the_controller_znode_unchanged(site):
+async def test_taking_over_zookeeper_again_leaves_the_log_identity_and_controller_znodes_unchanged(site):
     before = site.server.get(claim_record.PATH), site.server.get(paths.CONTROLLER)
     await site.claim(CLAIMED)
     assert (site.server.get(claim_record.PATH), site.server.get(paths.CONTROLLER)) == before
 
 
-async def test_every_controller_is_refused_until_a_corrupt_claim_record_znode_is_deleted(site):
+async def test_controllers_are_refused_while_the_znode_that_identifies_the_metadata_log_is_corrupt(site):
     site.server.set(claim_record.PATH, b"{")
     assert await site.refused() == [True, True]
     assert (await site.guard(OWN_LOG)).take_refusal_to_store() is None
@@ -138,7 +138,7 @@ async def test_every_controller_is_refused_until_a_corrupt_claim_record_znode_is
     assert not (await site.guard(OWN_LOG)).objection()
 
 
-def test_a_claim_record_with_a_newer_format_decodes_as_unreadable():
+def test_the_log_identity_znode_decodes_as_unreadable_if_its_format_version_is_too_new():
     record = ClaimRecord(Claimant(NODE, CLAIMED), NOW_MS, 5)
     assert claim_record.decode(record.encode()) == record
     assert isinstance(claim_record.decode(replace(record, format=2).encode()), Unreadable)
@@ -155,12 +155,12 @@ def test_a_claim_record_with_a_newer_format_decodes_as_unreadable():
         (EpochStart(3, 41, CLAIMED.timestamp_ms - CLOCK_DIFFERENCE_MS_MAX - 1), False),
     ],
 )
-def test_a_log_without_the_record_noted_in_zookeeper_is_accepted_only_if_the_log_starts_later(first, may_have_had):
+def test_a_log_may_lack_its_identifying_record_only_if_retention_could_have_deleted_the_record(first, may_have_had):
     assert claim_record.may_have_had([first, EpochStart(4, 900, NOW_MS + 9_000)], CLAIMED) == may_have_had
 
 
 @pytest.mark.parametrize(("written_after_claim_ms", "is_refused"), [(-5_000, True), (999, True), (1_000, False)])
-def test_a_log_that_has_written_to_zookeeper_since_the_last_claim_is_not_refused_as_a_backup(
+def test_a_log_is_not_taken_for_a_backup_if_the_migration_znode_is_newer_than_the_controller_znode(
     written_after_claim_ms, is_refused
 ):
     """If an operator has accepted losing the newest log, /controller can still hold the lost log's leader and epoch."""

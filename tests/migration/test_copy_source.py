@@ -45,7 +45,9 @@ def secret(stored):
     ],
     ids=["two spellings", "unknown operation", "no object", "other cipher", "unsupported cipher"],
 )
-async def test_znode_validation_names_the_cause_and_the_problem_that_kafka_would_have(znodes, named, problems):
+async def test_validation_rejects_a_bad_znode_and_reports_how_kafkas_controller_would_mishandle_it(
+    znodes, named, problems
+):
     sides, avoided = Sides(), []
     make(sides.server, {path: json.dumps(value) for path, value in znodes.items()})
     source = CopySource(sides.port, CBC, DifferencePolicy(on_avoided=lambda problem, _: avoided.append(problem)))

@@ -55,7 +55,9 @@ def test_c16_credentials_and_tokens_need_a_metadata_version_that_supports_them(
         (S.KRAFT_CONTROLLER_TO_BROKER_COMM, effects.SendFullRpcs),
     ],
 )
-def test_a_driver_paused_at_a_state_enters_it_but_starts_no_job(state: S, work: type[effects.Effect]) -> None:
+def test_a_paused_driver_does_not_start_the_work_of_its_current_state_until_resumed(
+    state: S, work: type[effects.Effect]
+) -> None:
     harness = DriverHarness()
     harness.step(events.HeldBefore(frozenset({state})))
     if state is S.INACTIVE:
@@ -134,7 +136,7 @@ def test_too_many_buffered_changes_trigger_a_reconcile(monkeypatch: pytest.Monke
     only(effects.Reconcile, harness.done())
 
 
-def test_a_metadata_change_without_a_delta_during_the_sync_triggers_another_reconcile() -> None:
+def test_the_driver_reconciles_again_if_the_whole_image_is_replaced_during_the_zookeeper_sync() -> None:
     harness = DriverHarness()
     harness.reach(S.SYNC_KRAFT_TO_ZK)
     harness.step(events.MetadataChanged(None))
@@ -176,7 +178,7 @@ def test_events_and_effects_are_immutable_and_hashable(module):
 
 
 @pytest.mark.parametrize(("leader_id", "stored"), [(None, -1), (3001, 3001), (int("3000"), NODE)])
-def test_the_leadership_state_has_the_leaders_id_or_minus_1_without_a_leader(leader_id, stored):
+def test_the_driver_records_the_quorum_leaders_id_or_minus_1_if_there_is_no_leader(leader_id, stored):
     harness = DriverHarness()
     harness.leader(leader_id)
     ids = [harness.driver.leadership.kraft_controller_id]
@@ -186,7 +188,9 @@ def test_the_leadership_state_has_the_leaders_id_or_minus_1_without_a_leader(lea
 
 
 @pytest.mark.parametrize(("topics", "configs", "job"), [(1, 2, "WriteZk"), (3, 0, "Reconcile"), (1, 3, "Reconcile")])
-def test_topic_partition_and_config_changes_share_one_limit_on_pending_changes(monkeypatch, topics, configs, job):
+def test_the_driver_does_a_full_reconcile_if_pending_topic_and_config_changes_exceed_the_limit(
+    monkeypatch, topics, configs, job
+):
     monkeypatch.setattr(merged_changes, "PENDING_KEYS_MAX", 4)
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)

@@ -52,7 +52,7 @@ async def test_a_reconcile_leaves_a_correct_user_znode_alone_whether_escaped_or_
     "held",
     [{RAW: OUTDATED}, {RAW: {}, ESCAPED: CURRENT}, {RAW: CURRENT, ESCAPED: {}}, {RAW: OUTDATED, ESCAPED: CURRENT}],
 )
-async def test_a_reconcile_repairs_both_user_znodes_and_notifies_only_for_the_escaped_one(held):
+async def test_a_reconcile_repairs_both_the_escaped_and_the_unescaped_znode_of_a_user(held):
     sides = sides_with(held, scram("ann@x"))
     assert await sides.reconcile() == {"UpdateClientQuota": 1}
     assert await configs_of(sides) == {RAW: CURRENT, ESCAPED: CURRENT}
@@ -122,7 +122,7 @@ async def test_a_reconcile_deletes_an_unescaped_znode_that_has_only_a_removed_qu
     assert await configs_of(sides) == {ESCAPED: {}}
 
 
-async def test_a_user_znode_with_an_undecodable_name_is_renamed_with_its_clients():
+async def test_a_user_znode_and_its_children_are_renamed_if_the_name_has_invalid_percent_encoding():
     held = {"/config/users/100%": CURRENT, "/config/users/100%/clients/c": RATE}
     sides = await synced_with(held, scram("100%"), quota("producer_byte_rate", 5, {"user": "100%", "client-id": "c"}))
     assert await configs_of(sides) == {"/config/users/100%25": CURRENT, "/config/users/100%25/clients/c": RATE}
@@ -148,7 +148,7 @@ async def test_a_user_znode_with_an_undecodable_name_is_renamed_with_its_clients
         ),
     ],
 )
-async def test_config_znodes_that_would_mislead_a_starting_broker_are_reported_and_repaired(held, is_reported):
+async def test_a_config_znode_is_repaired_if_a_starting_broker_would_load_it_incorrectly(held, is_reported):
     sides = sides_with(held, scram("ann@x"), quota("producer_byte_rate", 5, {"user": "ann@x"}))
     assert bool(await planned(sides, DIFF)) is is_reported
     await sides.reconcile()
@@ -172,7 +172,7 @@ async def test_acl_znodes_under_a_resource_type_in_the_wrong_case_are_ignored():
 
 @pytest.mark.parametrize("like_kafka", [False, True])
 @pytest.mark.parametrize("held", [OUTDATED, CURRENT])
-async def test_an_unescaped_znode_is_updated_and_reported_except_in_like_kafka_mode(like_kafka, held):
+async def test_a_user_znode_with_an_unescaped_name_is_kept_up_to_date_except_in_like_kafka_mode(like_kafka, held):
     avoided = []
     sides = sides_with({RAW: held}, scram("ann@x"))
     differences = DifferencePolicy(like_kafka, lambda *problem: avoided.append(problem))
@@ -194,7 +194,9 @@ async def test_an_unescaped_znode_emits_an_event_on_every_sync_but_is_logged_onl
 @pytest.mark.parametrize(
     ("removed", "is_deleted"), [("192.0.2.1", False), ("kafka.example", True), ("fe80::1%eth0", True), ("::1", True)]
 )
-async def test_removing_an_ip_quota_deletes_its_znode_unless_it_is_a_plain_ip_without_a_duplicate(removed, is_deleted):
+async def test_removing_an_ip_quota_deletes_the_znode_of_a_hostname_or_a_scoped_or_duplicate_address(
+    removed, is_deleted
+):
     sides = sides_with({})
     await sides.both(*(quota("connection_creation_rate", 5, {"ip": ip}) for ip in (removed, "0:0:0:0:0:0:0:1")))
     await sides.both(quota("connection_creation_rate", 0, {"ip": removed}, remove=True))
@@ -217,7 +219,7 @@ async def test_a_client_id_that_is_a_dot_is_escaped():
         ({"/config/clients/a:b": {"producer_byte_rate": "+5"}, "/config/clients/a%3Ab": RATE}, False),
     ],
 )
-def test_escaped_and_unescaped_config_znodes_conflict_if_a_broker_could_apply_differing_values(held, is_ambiguous):
+def test_two_spellings_of_a_config_znode_conflict_if_they_would_give_brokers_different_values(held, is_ambiguous):
     found = [*conflicts(held | {"/config/users/bob": CURRENT})]
     assert [all(path in str(error) for path in held) for error in found] == [True] * is_ambiguous
 
@@ -231,7 +233,7 @@ async def test_the_rollback_diff_shows_both_zookeepers_and_the_logs_value_for_an
     assert "producer_byte_rate" in line.partition("the log has")[2]
 
 
-async def test_a_diff_works_where_the_network_interfaces_cannot_be_listed(monkeypatch):
+async def test_zk_diff_works_even_if_the_hosts_network_interfaces_cannot_be_listed(monkeypatch):
     sides = sides_with({}, scram("ann@x"))
     monkeypatch.setattr("socket.if_nameindex", Mock(side_effect=OSError("Address family not supported")))
 

@@ -196,7 +196,7 @@ async def test_c11_losing_any_one_zookeeper_request_leaves_the_final_znodes_the_
 
 @pytest.mark.integration
 @pytest.mark.parametrize("moment", ["before", "after"])
-async def test_the_next_leader_completes_the_work_after_a_crash_at_any_request(
+async def test_the_next_leader_completes_the_migration_after_a_crash_at_any_zookeeper_request(
     moment: str, autojump_clock: trio.testing.MockClock
 ) -> None:
     expected, requests = await undisturbed()
@@ -289,7 +289,7 @@ def everything_but_migration(server: FakeZooKeeper) -> dict[str, Any]:
     return {path: node.data for path, node in server.tree.nodes.items() if path != paths.MIGRATION}
 
 
-async def test_the_driver_waits_if_a_kraft_controller_with_a_later_epoch_has_claimed_zookeeper(
+async def test_the_driver_waits_if_a_kraft_controller_with_a_later_epoch_has_taken_over_zookeeper(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     server = zookeeper()
@@ -355,7 +355,7 @@ async def test_the_next_leader_restores_manually_deleted_topic_znodes(autojump_c
     assert server.tree.nodes.keys() >= set(doomed)
 
 
-async def test_c26_the_driver_learns_of_a_leader_change_without_new_records(
+async def test_c26_the_driver_reacts_to_a_quorum_leader_change_even_if_no_new_records_arrive(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     """A controller that is cut off from the quorum receives no more records, so it must be notified directly."""

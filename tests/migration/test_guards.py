@@ -34,7 +34,7 @@ GUARDS = {difference.label for difference in Difference if difference.value.is_g
 
 
 @pytest.mark.parametrize("name", MISTAKES)
-def test_each_operator_mistake_has_kafkas_outcome_in_like_kafka_mode(name):
+def test_like_kafka_mode_reacts_to_each_operator_mistake_as_kafkas_controller_does(name):
     outcome, reported = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=True)
     assert (ending(outcome), reported) == (MISTAKES[name].kafka, [])
 
@@ -61,7 +61,9 @@ def test_kafkas_log_replay_bug_is_reported_only_on_a_restart_after_a_user_or_top
         (False, "create-topic", ErrorCode.NOT_CONTROLLER, ErrorCode.INVALID_REPLICA_ASSIGNMENT),
     ],
 )
-def test_the_error_for_a_change_in_pre_migration_depends_on_like_kafka(has_migration, change, kafkas, own):
+def test_topic_requests_in_pre_migration_get_kafkas_error_codes_only_in_like_kafka_mode(
+    has_migration, change, kafkas, own
+):
     story = short_story([*MIGRATE, ["erase-disks"], START, ["start-controllers", has_migration], [change, "orders"]])
     for like_kafka, error in (True, kafkas), (False, own):
         outcome, _ = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
@@ -89,7 +91,7 @@ def driver_at(state, way, **log):
 @pytest.mark.parametrize(
     ("name", "protocol", "tokens"), [("unreachable-broker", 3, []), ("unsupported-record", 0, ["t"])]
 )
-def test_an_unreachable_broker_or_unsupported_record_blocks_the_claim_unless_like_kafka(
+def test_an_unreachable_broker_or_unsupported_record_blocks_migration_except_in_like_kafka_mode(
     way, told, name, protocol, tokens
 ):
     harness = driver_at("WAIT_FOR_BROKERS", way, metadata_version=13)
@@ -125,9 +127,7 @@ async def test_a_start_without_zookeeper_waits_by_default_and_fails_in_like_kafk
         assert told == ["start-without-zookeeper"]
 
 
-async def test_dead_brokers_are_fenced_in_pre_migration_and_lose_leadership_unless_like_kafka(
-    way, told, nursery, autojump_clock
-):
+async def test_dead_brokers_are_fenced_in_pre_migration_except_in_like_kafka_mode(way, told, nursery, autojump_clock):
     async with migrating_controller(small_zookeeper().connect(), register_controller=False) as c:
         await c.write(RegisterBrokerRecord(broker_id=0, fenced=True), RegisterBrokerRecord(broker_id=2, fenced=False))
         for session in SessionStarted(0, fenced=True), SessionStarted(2, fenced=False):
@@ -143,7 +143,7 @@ async def test_dead_brokers_are_fenced_in_pre_migration_and_lose_leadership_unle
         assert (leader == 0, told) == ((True, []) if way.like_kafka else (False, ["silent-leader"]))
 
 
-def test_a_change_during_the_zookeeper_sync_is_reported_as_a_kafka_problem(way, told):
+def test_creating_a_topic_during_the_zookeeper_sync_is_reported_as_a_known_kafka_problem(way, told):
     harness = driver_at("SYNC_KRAFT_TO_ZK", way)
     harness.create_topic("meanwhile")
     harness.done()
@@ -151,7 +151,7 @@ def test_a_change_during_the_zookeeper_sync_is_reported_as_a_kafka_problem(way, 
 
 
 @pytest.mark.parametrize("is_applied", [False, True])
-async def test_a_lost_response_to_an_applied_write_is_reported_with_and_without_like_kafka(
+async def test_an_interrupted_write_is_reported_if_zookeeper_applied_it_even_in_like_kafka_mode(
     way, told, monkeypatch, is_applied
 ):
     async def lose_connection(ops):
@@ -170,7 +170,7 @@ async def test_a_lost_response_to_an_applied_write_is_reported_with_and_without_
     assert told == (["interrupted-write"] if is_applied else [])
 
 
-async def test_recreating_a_topic_in_one_commit_reports_kafkas_merged_changes_problem(autojump_clock):
+async def test_deleting_and_recreating_a_topic_in_one_commit_is_reported_as_a_known_kafka_problem(autojump_clock):
     async with migrating_controller(small_zookeeper().connect()) as c:
         await c.register_brokers(0, 1)
         await c.until_written()
@@ -194,7 +194,7 @@ REMOVE_T = RemoveTopicRecord(topic_id=topic_id(5))
         ([], [scram("a"), *topic(5, "t"), REMOVE_T], False),
     ],
 )
-def test_wrongly_replayed_detects_the_deletions_after_a_snapshot_that_kafka_would_mishandle(snapshot, log, is_at_risk):
+def test_deletions_that_kafka_would_replay_incorrectly_on_top_of_a_snapshot_are_detected(snapshot, log, is_at_risk):
     image = MetadataImage()
     for records in snapshot, log:
         for record in records:

@@ -28,7 +28,7 @@ def test_broker_requests_for_a_topic_with_a_config_wait_for_its_zookeeper_write(
     assert pauses(harness.done()) == [None]
 
 
-def test_a_new_topic_without_configs_is_sent_to_brokers_once_zookeeper_responds_to_a_later_read(harness):
+def test_a_new_topic_without_configs_is_sent_to_brokers_as_soon_as_zookeeper_proves_reachable(harness):
     before = harness.image.offset
     harness.create_topic("new")
     assert pauses(harness.step(events.ZooKeeperResponded(before))) == []
@@ -55,13 +55,13 @@ def test_a_topic_deleted_before_its_zookeeper_write_does_not_delay_broker_reques
     assert pauses(harness.done() + harness.responded()) == [None]
 
 
-def test_broker_requests_stay_held_after_a_lost_zookeeper_connection_until_the_next_sync(harness):
+def test_broker_requests_for_a_new_topic_wait_for_the_next_sync_if_zookeeper_disconnects(harness):
     harness.create_topic("new", configured=True)
     assert pauses(harness.failed(events.ZkFailure.CONNECTION, "lost") + harness.wait()) == []
     assert pauses(harness.done()) == [None]
 
 
-def test_a_rejected_zookeeper_write_releases_held_broker_requests_without_advancing_the_offset(harness):
+def test_deferred_broker_requests_are_sent_anyway_if_zookeeper_rejects_the_write(harness):
     written = harness.driver.leadership.kraft_metadata_offset
     harness.create_topic("first", configured=True)
     harness.create_topic("second", configured=True)
@@ -82,7 +82,9 @@ def test_full_broker_updates_wait_until_a_topic_created_during_the_sync_is_in_zo
 
 
 @pytest.mark.parametrize(("limit", "value"), [("HELD_CHANGES_MAX", 1), ("UNWRITTEN_NAMES_MAX", 0)])
-def test_exceeding_the_limit_of_held_changes_does_not_release_broker_requests_early(harness, monkeypatch, limit, value):
+def test_broker_requests_keep_waiting_for_zookeeper_even_if_too_many_changes_are_pending(
+    harness, monkeypatch, limit, value
+):
     monkeypatch.setattr(held_changes, limit, value)
     harness.create_topic("first", configured=True)
     harness.create_topic("second", configured=True)

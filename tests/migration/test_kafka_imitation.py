@@ -41,7 +41,7 @@ def site():
     return Site()
 
 
-async def test_reclaiming_zookeeper_in_the_same_epoch_after_a_restart_fails_only_in_like_kafka_mode(site):
+async def test_taking_over_zookeeper_again_in_the_same_epoch_fails_only_in_like_kafka_mode(site):
     await site.claim(like_kafka=False)
     with pytest.raises(ReproducedError, match="leftover-claim"):
         await site.claim(like_kafka=True)
@@ -56,7 +56,7 @@ async def test_taking_over_zookeeper_twice_in_one_epoch_succeeds_and_reports_an_
 
 
 @pytest.mark.parametrize(("like_kafka", "epoch"), [(True, 51), (False, 91)])
-async def test_a_claim_raises_the_controller_epoch_above_the_quorum_epoch_except_in_like_kafka_mode(
+async def test_the_controller_epoch_znode_is_raised_above_the_quorum_epoch_except_in_like_kafka_mode(
     site, like_kafka, epoch
 ):
     await site.claim(like_kafka=like_kafka, leader=EMPTY.with_leader(3000, 90))
@@ -99,7 +99,9 @@ async def test_in_like_kafka_mode_a_leftover_config_znode_makes_a_topic_creation
 
 
 @pytest.mark.parametrize(("is_applied", "avoided"), [(True, ["interrupted-write"]), (False, [])])
-async def test_a_lost_response_is_reported_once_if_the_write_was_applied(site, monkeypatch, is_applied, avoided):
+async def test_a_write_is_reported_as_interrupted_if_zookeeper_applied_it_but_the_response_was_lost(
+    site, monkeypatch, is_applied, avoided
+):
     zookeeper, state = await site.claim(like_kafka=False)
     multi = site.port.multi
 
@@ -124,14 +126,14 @@ async def test_by_default_creating_a_topic_overwrites_a_leftover_config_znode(si
 
 
 @pytest.mark.parametrize(("quorum_epoch", "avoided"), [(52, []), (53, ["controller-epoch"])])
-async def test_a_problem_is_reported_only_if_the_kraft_epoch_exceeds_zookeepers_by_more_than_2(
+async def test_kafkas_epoch_bug_is_reported_if_the_kraft_epoch_is_at_least_3_above_the_zookeeper_epoch(
     site, quorum_epoch, avoided
 ):
     await site.claim(like_kafka=False, leader=EMPTY.with_leader(3000, quorum_epoch))
     assert site.avoided == avoided
 
 
-async def test_in_like_kafka_mode_a_leftover_config_znode_also_aborts_the_following_writes(site):
+async def test_in_like_kafka_mode_a_topics_leftover_config_znode_prevents_creating_the_next_topic(site):
     zookeeper, state = await site.claim(like_kafka=True)
     make(site.server, {paths.topic_config("t"): "old"})
     following = ZkOperation(ZkOperationType.CREATE_TOPIC, "t2", [Create(paths.topic("t2"), b"new")])

@@ -89,7 +89,7 @@ def counted(plan):
         ([ProducerIdsRecord(next_producer_id=5000)], [], {}, {"UpdateProducerId": 1}, []),
     ],
 )
-async def test_a_reconcile_plans_the_expected_writes_with_and_without_like_kafka(
+async def test_reconciling_yields_the_expected_zookeeper_operations_in_default_and_like_kafka_mode(
     sides, written, unwritten, own, kafkas, avoided
 ):
     await sides.follow(*written)
@@ -142,7 +142,7 @@ def written_paths(sides, planner, delta):
         ),
     ],
 )
-def test_a_delta_plans_the_expected_writes_with_and_without_like_kafka(sides, before, records, own, kafkas):
+def test_a_delta_is_written_to_the_expected_znodes_in_default_and_like_kafka_mode(sides, before, records, own, kafkas):
     sides.apply(*before), sides.image.take_delta(), sides.apply(*records)
     delta = sides.image.take_delta()
     assert [
@@ -288,7 +288,7 @@ def test_a_kafka_problem_is_reported_as_avoided_only_outside_like_kafka_mode(lik
     assert reported == [(Difference.LOST_WRITE, "t")] * (not like_kafka)
 
 
-def test_in_like_kafka_mode_repair_drops_the_delete_of_a_missing_znode_but_not_earlier_operations():
+def test_in_like_kafka_mode_skipping_the_deletion_of_a_missing_znode_keeps_the_preceding_writes():
     note, existing = Create(paths.CONFIG_CHANGE_PREFIX, b"", sequential=True), {"/config", "/config/changes"}
     assert repair([Create("/new"), note, Delete("/gone", -1)], existing, KAFKA) == [Create("/new"), note]
 
@@ -323,7 +323,7 @@ def test_by_default_update_metadata_has_zero_epochs_for_a_deleted_partition(side
     } == {(-2, 0, 0)}
 
 
-def test_a_write_rejected_by_zookeeper_is_dropped_even_if_the_offset_update_is_rejected_too():
+def test_the_write_queue_drops_a_rejected_change_even_if_updating_the_migration_znode_also_fails():
     queue = write_queue.WriteQueue()
     queue.add(["an operation"], 9, 1)
     assert queue.on_rejected() is None

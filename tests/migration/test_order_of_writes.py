@@ -70,7 +70,9 @@ async def test_an_interrupted_topic_creation_leaves_no_orphaned_config_znode(
 
 
 @pytest.mark.parametrize("operations_max", [5, 6, 7, 8])
-async def test_a_deleted_topic_never_has_the_config_of_the_topic_that_replaces_it(sides, monkeypatch, operations_max):
+async def test_recreating_a_topic_changes_the_topic_id_and_the_config_in_one_zookeeper_transaction(
+    sides, monkeypatch, operations_max
+):
     def topic_and_config():
         return content(sides.server, paths.topic("t"))["topic_id"], content(sides.server, paths.topic_config("t"))
 
@@ -159,7 +161,7 @@ async def test_deleting_a_znode_fails_if_another_client_adds_a_child_before_each
 
 
 @pytest.mark.parametrize("chroot", ["", "/kafka", "/\u00e4" * 400])
-def test_split_transactions_fit_the_size_limit_including_the_chroot_prefix(chroot):
+def test_splitting_a_write_into_transactions_includes_the_chroot_prefix_in_their_size(chroot):
     for batch in split([Create(f"/{n}", bytes(10)) for n in range(100)], 8_000, chroot):
         body = jute.encode_multi(
             fenced(batch, EMPTY, store=True), jute.Chroot(chroot), lambda _: CREATOR_ALL_WORLD_READ

@@ -76,7 +76,7 @@ def test_a_log_has_diverged_if_it_lacks_the_offset_and_epoch_that_the_migration_
     assert bool(preconditions.log_diverged_from_zookeeper([(2, 10), (4, 20), (5, 30)], state)) == is_lacking
 
 
-def test_the_log_behind_zookeeper_message_does_not_change_as_the_log_grows(image):
+def test_the_error_text_for_an_outdated_log_stays_the_same_as_the_log_grows(image):
     state = EMPTY.with_offset(1000, 4)
     reason = preconditions.log_behind_zookeeper(image, state)
     image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), image.offset + 1, 1)

@@ -30,7 +30,7 @@ NEWEST_LOG = [SHARED, EpochStart(2, 40, 2_000), EpochStart(5, 70, 3_000), EpochS
     ],
     ids=["refused", "newest", "refused-without-its-beginning", "newest-without-its-beginning"],
 )
-def test_a_log_recorded_as_refused_is_refused_again_but_the_newest_log_is_not(log, is_refused):
+def test_a_refusal_stored_in_zookeeper_applies_to_the_outdated_log_but_not_to_the_newest_log(log, is_refused):
     assert bool(preconditions.log_refused_before(log, MIGRATION, REFUSAL)) == is_refused
 
 
@@ -42,7 +42,7 @@ def test_a_log_is_no_longer_refused_after_the_operator_accepts_data_loss_or_roll
     assert refused_logs.after_claim(REFUSED_LOG, stored, migration) is None
 
 
-def test_a_refused_log_stays_refused_after_the_newest_log_has_claimed_zookeeper():
+def test_an_outdated_log_stays_refused_after_an_up_to_date_controller_takes_over_zookeeper():
     stored, later = refused_logs.after_claim(NEWEST_LOG, REFUSAL, MIGRATION), MIGRATION.with_offset(2_001, 6)
     assert refused_logs.is_refused(REFUSED_LOG, stored, later)
     assert not refused_logs.is_refused([EpochStart(6, 2_000, 9_900)], stored, later)
@@ -70,7 +70,7 @@ def test_the_refused_logs_znode_round_trips_and_malformed_or_newer_data_decodes_
     ("log", "claimed_epoch", "is_repeated"),
     [(REFUSED_LOG, 5, True), (NEWEST_LOG, 5, False), (REFUSED_LOG, 6, False), (REFUSED_LOG[2:], 5, False)],
 )
-def test_an_epoch_counts_as_reused_if_it_began_in_the_log_after_the_controller_znode_recorded_it(
+def test_epoch_reuse_is_detected_if_the_epochs_first_record_is_newer_than_the_controller_znode(
     log, claimed_epoch, is_repeated
 ):
     claim = Controller(broker_id=NODE, timestamp_ms=3_000, kraft_controller_epoch=claimed_epoch)

@@ -27,7 +27,7 @@ DELETE_USER = RemoveUserScramCredentialRecord(name="gone", mechanism=1)
         ([DELETE_USER], 4, []),
     ],
 )
-def test_entries_that_kafka_could_lose_or_leak_on_log_replay_are_listed_unless_in_the_snapshot(
+def test_configs_and_credentials_that_kafka_could_replay_incorrectly_are_listed_as_at_risk(
     tmp_path, later, records_in_snapshot, subjects
 ):
     values = [encode_record(record, 0) for record in [*CREATED, *later]]

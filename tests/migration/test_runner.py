@@ -83,7 +83,9 @@ async def test_each_write_error_is_classified_and_shown_as_the_waiting_reason(
     assert emitted(c, "kafka_problem_avoided", "problem") == ["lost-write"] * is_lost_by_kafka
 
 
-async def test_partition_changes_report_an_avoided_kafka_problem_once_per_zookeeper_outage(autojump_clock, c, server):
+async def test_isr_changes_during_a_zookeeper_outage_emit_one_kafka_problem_avoided_event_per_outage(
+    autojump_clock, c, server
+):
     for outages in (1, 2):
         await c.write(SHRINK)
         await c.until_written()
@@ -157,7 +159,9 @@ async def test_a_write_is_tried_100_ms_after_zookeeper_is_back_however_long_the_
         assert c.runner.is_writing is is_writing
 
 
-async def test_a_deletion_marker_does_not_delete_a_recreated_topic(autojump_clock, c, server):
+async def test_a_recreated_topic_survives_if_the_old_topic_is_marked_for_deletion_in_zookeeper(
+    autojump_clock, c, server
+):
     server.stop()
     await c.write(RemoveTopicRecord(topic_id=OLD), RemoveTopicRecord(topic_id=GROWN))
     for name, topic_id in ("old", bytes(15) + b"\xfe"), ("grown", b"\xfa" * 16):
@@ -215,7 +219,9 @@ async def test_recreating_a_topic_in_one_commit_emits_a_kafka_problem_avoided_ev
     assert "merged-changes" in emitted(c, "kafka_problem_avoided", "problem")
 
 
-async def test_no_zookeeper_request_is_sent_if_leadership_is_won_and_lost_at_once(autojump_clock, c, server):
+async def test_no_zookeeper_request_is_sent_if_leadership_is_lost_immediately_after_the_election(
+    autojump_clock, c, server
+):
     def win_and_lose(image):
         c.runner._step(LeaderChanged(NODE_ID, 2), image)
         c.runner._step(LeaderChanged(NODE_ID + 1, 3), image)
@@ -250,7 +256,9 @@ async def test_a_new_leader_reports_znodes_that_kafkas_zookeeper_sync_would_mish
 
 
 @pytest.mark.parametrize("can_commit", [True, False], ids=["restored", "deposed"])
-async def test_only_a_leader_that_can_still_commit_marks_its_log_as_refused(c, server, can_commit, autojump_clock):
+async def test_a_leader_marks_its_log_as_outdated_in_zookeeper_only_if_it_has_not_been_deposed(
+    c, server, can_commit, autojump_clock
+):
     """A later epoch in /migration can mean that the log was restored from a backup, or that the leader was deposed.
 
     A deposed leader cannot commit. Its log is valid, because its successor continues it.

@@ -41,7 +41,7 @@ def test_the_error_names_the_znode_of_the_first_unencodable_record():
         require_encodable([*bad, ApiMessageAndVersion(scram("u" * 40_000), 0)])
 
 
-def test_an_oversized_throttled_replica_list_suggests_kafka_reassign_partitions():
+def test_the_error_for_an_oversized_throttled_replicas_config_suggests_the_reassignment_tool():
     record = ConfigRecord(2, "t", "leader.replication.throttled.replicas", "0:1," * 10_000)
     with pytest.raises(ZnodeError, match="kafka-reassign-partitions"):
         require_encodable([ApiMessageAndVersion(record, 0)])

@@ -41,7 +41,7 @@ async def change_at_random(sides, rng, *, is_written=True):
 
 
 @pytest.mark.parametrize("seed", range(12))
-async def test_concurrent_changes_that_reach_zookeeper_are_not_reported(seed, autojump_clock):
+async def test_changes_written_to_zookeeper_during_the_comparison_are_not_reported_as_differences(seed, autojump_clock):
     sides, rng = Sides(), Random(seed)
     await change_at_random(sides, rng)
 

@@ -41,7 +41,7 @@ def test_quotas_are_copied_in_kafkas_order():
     assert [each.message.value for [each] in batches] == list(range(len(names)))
 
 
-def test_with_escaped_address_changes_only_ip_quota_paths():
+def test_ip_addresses_are_percent_encoded_only_in_ip_quota_paths():
     given = ["/config/ips/::1", "/config/ips/<default>", "/config/clients/::1", "/config/users/::1"]
     assert list(map(with_escaped_address, given)) == ["/config/ips/%3A%3A1", *given[1:]]
 

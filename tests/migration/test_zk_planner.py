@@ -251,7 +251,7 @@ async def test_c34_the_producer_id_block_znode_starts_at_the_next_unallocated_id
         assert await sides.reconcile() == {"UpdateProducerId": 1}
 
 
-async def test_c12_c52_l5_acls_of_one_pattern_are_written_as_a_whole(sides: Sides) -> None:
+async def test_c12_c52_l5_the_acls_of_one_resource_pattern_are_written_to_a_single_znode(sides: Sides) -> None:
     await sides.both(acl(31, "foo", "User:a"), acl(32, "foo", "User:b"), acl(33, "foo", "User:c", pattern=4))
     assert text(sides.server, "/kafka-acl-changes/acl_changes_0000000000") == "TOPIC:foo"
     assert content(sides.server, "/kafka-acl-extended-changes/acl_changes_0000000000")["patternType"] == "PREFIXED"

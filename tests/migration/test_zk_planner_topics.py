@@ -187,14 +187,14 @@ async def test_at_an_unchanged_partition_epoch_the_state_znode_is_written_only_i
 
 
 @pytest.mark.parametrize("replicas", [[0], [0, 1], [0, 2], [1, 0]])
-async def test_a_new_controller_writes_the_assignment_if_the_replicas_differ_in_any_way(sides, replicas):
+async def test_a_reconcile_rewrites_the_topic_znode_if_the_replicas_or_their_order_differ(sides, replicas):
     await sides.both(*topic(1, "t", isr=[0]))
     sides.apply(partition(1, 0, replicas=replicas, isr=[0]))
     assert await sides.reconcile() == ({} if replicas == [0, 1] else {"UpdateTopic": 1})
 
 
 @pytest.mark.parametrize("moved", [{"replicas": [0, 1, 2]}, {"adding_replicas": [1]}, {"removing_replicas": [1]}])
-async def test_the_assignment_is_written_if_one_of_several_changed_partitions_moves(sides: Sides, moved) -> None:
+async def test_the_topic_znode_is_rewritten_if_any_partition_in_the_delta_is_reassigned(sides: Sides, moved) -> None:
     await sides.both(*topic(1, "t", 3))
     changes = [
         PartitionChangeRecord(topic_id=topic_id(1), partition_id=number, **fields)
