@@ -123,7 +123,7 @@ def test_the_dry_run_reports_exactly_the_expected_blockers_before_and_after_thei
 
 
 @pytest.mark.parametrize("place", ["file", "cluster", "each-broker", "topic"])
-def test_unclean_elections_block_controllers_before_3_9_and_warn_if_the_release_is_unknown(place, tmp_path):
+def test_unclean_leader_election_is_a_blocker_if_the_controllers_are_older_than_3_9(place, tmp_path):
     planned = Planned(Blueprint("3.8.1", unclean=place), tmp_path)
 
     def severities(release):

@@ -101,13 +101,11 @@ def with_certificates(directory, store_of_c1, store_of_broker):
     [("c1", "b1", "blocker"), ("c1", "c1", "blocker"), ("b1", "b1", "warning"), ("absent", "b1", "warning")],
     ids=["its own path", "one path, on its host", "one path, on a broker's host", "not on this machine"],
 )
-def test_a_key_store_is_used_for_the_principal_check_only_if_it_belongs_to_the_controller(
-    tmp_path, own, brokers, severity
-):
+def test_the_controllers_principal_is_not_read_from_another_nodes_key_store(tmp_path, own, brokers, severity):
     assert verdicts(with_certificates(tmp_path, own, brokers), {}) == {"c1": severity}
 
 
-def test_the_preflight_warns_about_the_controllers_principal_if_it_has_no_acls_to_check(tmp_path, capsys):
+def test_the_preflight_warns_about_the_controllers_principal_if_the_clusters_acls_are_unknown(tmp_path, capsys):
     files = with_certificates(tmp_path, "c1", "b1")
     for name, settings in files.items():
         (tmp_path / name).write_text(properties_text(settings))

@@ -46,7 +46,7 @@ def found(cluster, dynamic=None, **facts):
     return {each.id: str(each.severity) for each in cluster.findings()}
 
 
-def test_dynamic_configs_override_synonyms_and_invalid_ones_are_ignored():
+def test_valid_dynamic_configs_override_the_properties_file_including_synonymous_keys():
     dynamic = {
         "": {"log.retention.minutes": "5", "log.retention.ms": "2", "num.io.threads": "9", "listeners": "A://:1"},
         "1": {"num.io.threads": "10", "num.partitions": "7", "log.cleaner.threads": "many"},
@@ -90,7 +90,7 @@ def test_dynamic_configs_override_synonyms_and_invalid_ones_are_ignored():
     ],
     ids=lambda value: str(value)[:40],
 )
-def test_a_dynamic_config_is_a_finding_only_if_a_restart_would_change_its_effect(lines, dynamic, expected):
+def test_a_dynamic_config_is_reported_if_a_restart_would_change_the_brokers_effective_value(lines, dynamic, expected):
     assert found(planned({1: broker(1, lines)}), {"1": dynamic}) == expected
 
 
@@ -113,7 +113,7 @@ def test_a_rotated_key_store_is_reported_only_for_a_broker_that_is_not_yet_in_kr
     assert (ids("1"), ids("2")) == ([], [f"dynamic-differs:{STORE}location"])
 
 
-def test_a_handwritten_controller_file_gets_the_brokers_effective_values():
+def test_the_brokers_effective_settings_are_added_to_a_handwritten_controller_properties_file():
     cluster = cluster_of({1: broker(1, "zookeeper.session.timeout.ms=90000\n")}, {3000: CONTROLLER})
     live = LiveSettings({"": {"min.insync.replicas": "2"}, "1": {UNCLEAN: "true"}}, {90_000: 40_000})
     added = parse(ClusterFiles(cluster.nodes, cluster.plan, {}, live).text_for(3000, Mode.MIGRATION))
@@ -141,7 +141,7 @@ def test_differing_broker_settings_are_only_a_warning_if_a_cluster_wide_config_o
 
 
 @pytest.mark.parametrize(("owners", "severity"), [((), "warning"), ((1,), "warning"), ((1, 2), "blocker")])
-def test_encoder_secrets_have_to_agree_only_where_something_is_encrypted(owners, severity):
+def test_differing_encoder_secrets_are_a_blocker_only_if_both_brokers_have_encrypted_configs(owners, severity):
     cluster = cluster_of({id_: broker(id_, f"{SECRET}=s{id_}\n") for id_ in (1, 2)}, {3000: f"{CONTROLLER}{SECRET}=s1"})
     secrets = [f"/config/brokers/{id_}: {STORE}password" for id_ in owners]
     assert found(cluster, secrets=secrets) == {f"not-the-same:{SECRET}": severity}

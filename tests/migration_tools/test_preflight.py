@@ -114,7 +114,7 @@ TREE_CASES: dict[str, tuple[str, Callable[[TreeDump], None]]] = {
 
 
 @pytest.mark.parametrize("case", TREE_CASES)
-def test_each_violated_zookeeper_precondition_gives_its_blocker(case: str) -> None:
+def test_the_preflight_reports_the_expected_blocker_for_each_problem_in_zookeeper(case: str) -> None:
     code, spoil = TREE_CASES[case]
     tree = recorded()
     spoil(tree)
@@ -172,7 +172,7 @@ def test_unreadable_and_unwritable_znodes_are_reported() -> None:
     ]
 
 
-def test_a_znode_acl_does_not_block_the_user_that_it_allows() -> None:
+def test_a_restrictive_znode_acl_is_a_blocker_unless_it_allows_the_configured_zookeeper_user() -> None:
     acls = {"/controller_epoch": (ZkAcl("sasl", "admin", PERM_ALL), ZkAcl("world", "anyone", PERM_READ))}
     for user, expected in (("admin", []), ("other", ["zookeeper-acl"])):
         security = ZooKeeperSecurity(login=ZooKeeperLogin(user, "secret"))
@@ -231,7 +231,7 @@ def facts(**changes: Any) -> SurveyedCluster:
     return msgspec.structs.replace(found, **{"replicas": {}, **changes})
 
 
-def test_c27_healthy_files_have_no_findings() -> None:
+def test_c27_the_preflight_reports_nothing_for_valid_properties_files() -> None:
     assert check_properties(FILES, facts(), CONNECT) == []
     assert check_properties(FILES) == []
 
@@ -270,7 +270,7 @@ def test_c27_healthy_files_have_no_findings() -> None:
         ("node-id", "controller", {"node.id": None}),
     ],
 )
-def test_each_violated_properties_precondition_gives_its_blocker(
+def test_the_preflight_reports_the_expected_blocker_for_each_mistake_in_a_properties_file(
     code: str, file: str, changes: dict[str, str | None]
 ) -> None:
     changed = {key: value for key, value in {**FILES[file], **changes}.items() if value is not None}
@@ -288,7 +288,7 @@ def changed_file(name: str, changes: dict[str, str | None]) -> dict[str, dict[st
 
 
 @pytest.mark.parametrize("directories", ["/a,/b", "/a"])
-def test_c32_several_log_dirs_need_directory_ids(directories: str) -> None:
+def test_c32_multiple_log_dirs_are_a_blocker_if_the_metadata_version_lacks_directory_ids(directories: str) -> None:
     """KAFKA-15450: before 3.7-IV2, a broker with several log directories does not start in migration mode."""
     files = changed_file("b0", {"log.dirs": directories, "inter.broker.protocol.version": "3.7-IV1"})
     assert ("several-log-dirs" in codes(check_properties(files, facts(), CONNECT))) is (directories == "/a,/b")
@@ -323,7 +323,7 @@ def test_a_broker_without_a_properties_file_is_a_warning() -> None:
     assert codes(findings) == []
 
 
-def test_a_kraft_mode_broker_after_the_copy_has_no_findings() -> None:
+def test_the_preflight_accepts_a_kraft_mode_broker_if_the_metadata_is_already_migrated() -> None:
     assert check_properties({**FILES, "b0": kraft_mode()}, facts(is_migrated=True), CONNECT) == []
 
 
@@ -385,7 +385,7 @@ def test_c7_c27_an_authorizer_gets_a_warning_if_brokers_may_be_older_than_3_5_1(
     ("version", "blocked", "warned"),
     [("3.3", True, False), ("3.4", False, True), ("3.6-IV0", False, True), ("3.6-IV1", False, False)],
 )
-def test_c50_a_protocol_version_below_3_4_blocks_and_below_3_6_iv1_warns(
+def test_c50_the_inter_broker_protocol_is_a_blocker_below_3_4_and_a_warning_below_3_6_iv1(
     version: str, blocked: bool, warned: bool
 ) -> None:
     """A protocol version below 3.4 blocks, and one below 3.6-IV1 gets a warning (KAFKA-17457)."""
@@ -466,7 +466,7 @@ def test_a_key_that_apache_kafka_ignores_is_a_warning():
 @pytest.mark.parametrize(
     ("owners", "blocked"), [(["b0"], ["b0"]), (list(FILES), ["b0"]), (["b1"], []), (["controller"], [])]
 )
-def test_an_old_encoder_secret_blocks_only_a_broker_with_a_dynamic_secret(owners, blocked):
+def test_password_encoder_old_secret_is_a_blocker_only_on_a_broker_with_encrypted_configs(owners, blocked):
     old = "password.encoder.old.secret"
     files = {name: {**file, "password.encoder.secret": "new"} for name, file in FILES.items()}
     files |= {name: files[name] | {old: "old"} for name in owners}

@@ -76,7 +76,7 @@ async def test_two_spellings_of_a_client_id_with_different_quotas_are_a_blocker(
     assert (finding.code, finding.subject, finding.severity) == ("copy-fails", "/config/clients/a:b", "blocker")
 
 
-async def test_secrets_are_decoded_with_the_controllers_secret_or_reported_as_unchecked():
+async def test_the_preflight_checks_that_the_controllers_encoder_secret_decrypts_the_stored_passwords():
     encrypted = EncryptingPasswordEncoder("old", Random(1)).encode("hunter2")
     znodes = {"/config/brokers/7": config(listener__name__a__ssl__keystore__password=encrypted)}
     provided = {"config.providers": "vault", "password.encoder.secret": "${vault:kafka:secret}"}
@@ -134,7 +134,7 @@ async def test_topic_with_the_name_of_the_metadata_log_is_a_blocker():
     assert [each.id for each in blockers(findings)] == ["reserved-topic:__cluster_metadata"]
 
 
-async def test_the_survey_detects_features_that_older_controllers_migrate_incorrectly():
+async def test_the_preflight_finds_the_znodes_that_older_kafka_controllers_migrate_incorrectly():
     znodes = {
         "/config/topics/clicks": config(unclean__leader__election__enable="True"),
         "/admin/delete_topics/old": "",

@@ -80,13 +80,15 @@ async def test_unwritable_topic_znodes_share_one_finding_id(zookeeper):
     assert await ids(zookeeper) == [TOPICS]
 
 
-async def test_a_fully_secured_tree_has_one_finding_with_a_stable_id(zookeeper):
+async def test_the_preflight_reports_a_single_finding_if_all_znodes_are_unwritable(zookeeper):
     for path in zookeeper.tree.nodes:
         restrict(zookeeper, path)
     assert await ids(zookeeper) == ["/admin/delete_topics+7.8db332ec"]
 
 
-async def test_a_later_survey_rereads_acls_only_of_unwritable_and_new_topic_znodes(zookeeper, monkeypatch):
+async def test_a_repeated_preflight_reads_a_topic_znodes_acl_only_if_the_znode_is_new_or_was_unwritable(
+    zookeeper, monkeypatch
+):
     restrict(zookeeper, STATE)
     port, read = zookeeper.connect(), []
     first = await survey(port)
@@ -99,7 +101,9 @@ async def test_a_later_survey_rereads_acls_only_of_unwritable_and_new_topic_znod
     assert second.acls == (await survey(port)).acls
 
 
-async def test_sampled_acl_reads_detect_unwritable_partition_znodes_added_by_a_later_controller(zookeeper, monkeypatch):
+async def test_an_unwritable_partition_added_to_a_topic_is_detected_even_if_znode_acls_are_only_sampled(
+    zookeeper, monkeypatch
+):
     monkeypatch.setattr(preflight_znode_acls, "SINGLE_READS_MAX", 0)
     assert await ids(zookeeper) == []
     zookeeper.set("/controller_epoch", "9")
@@ -110,7 +114,7 @@ async def test_sampled_acl_reads_detect_unwritable_partition_znodes_added_by_a_l
     assert await ids(zookeeper) == [TOPICS]
 
 
-def test_acl_sampling_groups_a_topics_consecutively_created_znodes_with_the_same_acl_version(monkeypatch):
+def test_consecutively_created_partition_znodes_are_assumed_to_share_an_acl_if_acl_versions_match(monkeypatch):
     monkeypatch.setattr(preflight_znode_acls, "SINGLE_READS_MAX", 0)
     histories = {
         "a": (1, 0),

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("epoch_step", [0, 3000], ids=["today", "with a large step, as in 0.3.0"])
-def test_a_rollback_after_log_recover_needs_few_znode_writes_unless_partition_epochs_jumped(
+def test_a_rollback_needs_many_znode_writes_only_if_log_recovery_greatly_raised_partition_epochs(
     epoch_step, tmp_path, monkeypatch, caplog
 ):
     built, reported_at, set_data = [], [], zookeeper_handback.SetData
@@ -58,7 +58,9 @@ def test_a_rollback_after_log_recover_needs_few_znode_writes_unless_partition_ep
 
 
 @pytest.mark.parametrize("has_beginning", [True, False])
-def test_a_disk_formatted_for_kraft_is_detected_from_records_before_the_snapshot(has_beginning, monkeypatch):
+def test_a_broker_disk_formatted_for_kraft_is_detected_if_the_log_before_the_snapshot_is_retained(
+    has_beginning, monkeypatch
+):
     monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 20)
     retention = {} if has_beginning else {"metadata_max_retention_bytes": 4000}
     with controller(metadata_log_max_record_bytes_between_snapshots=100, **retention) as c, simulated_brokers(c, [2]):

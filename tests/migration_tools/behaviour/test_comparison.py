@@ -55,7 +55,7 @@ def ids(now: Observation, before: Observation | None = None) -> list[str]:
         ),
     ],
 )
-def test_a_changed_value_is_one_difference_with_a_stable_id(change, id_):
+def test_a_value_that_differs_from_the_baseline_is_reported_once_with_the_expected_finding_id(change, id_):
     assert ids(observation(change)) == [f"changed:{id_}"]
 
 
@@ -93,7 +93,7 @@ def test_a_metadata_category_missing_from_either_observation_is_not_compared():
     assert ids(partial) == ids(observation(), before=partial) == []
 
 
-def test_end_offsets_may_rise_and_must_not_fall():
+def test_a_partitions_end_offset_is_reported_only_if_it_has_decreased():
     assert ids(observation(offsets=(10, 99, 0))) == ids(observation(offsets=(-1, 20))) == []
     assert ids(observation(offsets=(0, 19))) == ["changed:end-offset:orders:0", "changed:end-offset:orders:1"]
     assert ids(observation(("topic", "orders", "id", "BBB"), offsets=(0, 0), topic_id="BBB")) == [
@@ -102,7 +102,7 @@ def test_end_offsets_may_rise_and_must_not_fall():
     assert latest_offsets(observation(), observation(offsets=(-1, 25, 3)))["orders"].offsets == [10, 25, 3]
 
 
-def test_many_differences_are_counted_and_can_be_accepted_together():
+def test_differences_beyond_the_listing_limit_are_summarized_in_one_finding():
     found = differences(observation(), observation(*(("acl", f"T{n}\n", "x", "present") for n in range(25))))
     findings = difference_findings(found, Baseline(observation=observation(), recorded_s=0), can_stop=True)
     assert len(findings) == LISTED_MAX + 1

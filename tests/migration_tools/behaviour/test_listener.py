@@ -19,7 +19,7 @@ async def address(nursery):
     return next(each.address for each in listeners if each.protocol is SecurityProtocol.PLAINTEXT)
 
 
-async def test_a_plaintext_listener_is_contacted_without_the_login(address):
+async def test_the_configured_credentials_are_not_used_for_a_plaintext_listener(address):
     async with connected_to_listener("A", Listener(address, SecurityProtocol.PLAINTEXT), 60, SSL_LOGIN) as node:
         assert node.supports(ApiKey.METADATA, 1)
 

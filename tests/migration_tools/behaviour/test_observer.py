@@ -46,7 +46,7 @@ async def test_the_observer_skips_its_create_topics_probe_if_a_mutation_quota_is
     assert ApiKey.CREATE_TOPICS not in [request.API_KEY for request in broker.requests]
 
 
-async def test_metadata_that_the_observer_is_not_authorized_to_read_is_recorded_as_a_gap(broker, nursery):
+async def test_the_observer_lists_the_metadata_categories_that_it_is_not_authorized_to_read(broker, nursery):
     broker.is_denied, broker.fetch_error = True, ErrorCode.TOPIC_AUTHORIZATION_FAILED
     target = await broker.start(nursery)
     found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "", "hidden": ""}))
@@ -70,7 +70,7 @@ async def test_a_sasl_listener_is_not_contacted_without_credentials(broker, nurs
     assert "no login for INTERNAL, which uses SASL_SSL" in found.gaps["behaviour"]
 
 
-async def test_topic_id_mismatches_between_zookeeper_brokers_and_partition_logs_are_detected(broker, nursery):
+async def test_the_observer_detects_a_topic_id_that_differs_between_zookeeper_and_a_broker(broker, nursery):
     target = await broker.start(nursery)
     found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "other"}))
     assert found.wrong_ids == {"orders": "the brokers, which know it as AAECAwQFBgcICQoLDA0ODw"}

@@ -102,9 +102,7 @@ async def test_changed_cluster_behaviour_stops_the_migration_but_not_a_rollback(
     assert await cluster.run(FORWARD) is Outcome.REACHED, "a new attempt has a new baseline"
 
 
-async def test_a_cluster_behaviour_change_between_two_runs_appears_in_the_dry_run_and_can_be_accepted(
-    autojump_clock, cluster
-):
+async def test_a_resumed_migration_detects_cluster_behaviour_that_changed_in_the_meantime(autojump_clock, cluster):
     cluster.begin()
     assert not (await dry_run(cluster, FORWARD)).waiting_for
     assert ROOT not in cluster.zookeeper.tree.nodes
@@ -116,7 +114,7 @@ async def test_a_cluster_behaviour_change_between_two_runs_appears_in_the_dry_ru
     assert "changed" not in cluster.output
 
 
-async def test_a_transient_difference_does_not_stop_the_run(autojump_clock, cluster):
+async def test_the_migration_continues_if_the_cluster_differs_from_the_baseline_only_briefly(autojump_clock, cluster):
     assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
     stale = [observation(NO_DENIAL)] * 2
     cluster.behave = lambda _: stale.pop() if stale else observation()
@@ -146,7 +144,7 @@ async def test_an_alter_config_policy_is_a_warning_before_the_first_restart(auto
     assert cluster.output.startswith("WARNING wider-policy: alter.config.policy.class.name will also judge")
 
 
-async def test_a_wrong_topic_id_stops_the_run_before_any_restart(autojump_clock, cluster):
+async def test_a_topic_id_mismatch_stops_the_migration_before_any_node_is_restarted(autojump_clock, cluster):
     cluster.behave = lambda _: Observation(listener="A", wrong_ids={"orders": "the log orders-0 on broker 1"})
     assert await cluster.run(FORWARD) is Outcome.DIFFERS
     assert (cluster.model.done, "id: wrong-topic-id:orders" in cluster.output) == ([], True)
@@ -168,7 +166,7 @@ async def test_brokers_that_could_never_be_queried_cause_a_single_warning(autoju
     assert "broker_command_config" in cluster.output
 
 
-async def test_unreachable_brokers_block_the_migration_until_accepted_but_not_a_rollback(autojump_clock, cluster):
+async def test_unreachable_brokers_block_the_migration_until_the_operator_accepts_the_risk(autojump_clock, cluster):
     def unreachable(_steps):
         raise NodeRequestError("b1:9093 cannot be reached")
 

@@ -211,7 +211,7 @@ def test_an_alter_config_policy_blocks_a_migration_to_pykraft_controllers():
     assert cluster.blockers() == ["not-obeyed:alter.config.policy.class.name"]
 
 
-def test_broker_settings_that_a_running_controller_lacks_are_reported_instead_of_inherited():
+def test_a_running_controllers_missing_settings_are_reported_but_not_copied_from_the_brokers():
     cluster = by_hand(ACLS + "num.partitions=6\n", "zookeeper.metadata.migration.enable=true\n")
     files = ClusterFiles(cluster.nodes, cluster.plan, {3000: True})
     assert "controller-setting:num.partitions" in [finding.id for finding in files.findings(cluster.facts, None)]

@@ -151,7 +151,7 @@ async def test_a_restarted_broker_that_never_received_full_metadata_is_detected(
     assert site.asked[10] < TOPICS
 
 
-async def test_all_topics_are_queried_only_in_the_first_poll_after_a_snapshot_hides_which_ones_changed():
+async def test_brokers_are_queried_for_all_topics_once_if_a_snapshot_has_replaced_the_change_history():
     site = Site()
     await site.poll()
     assert site.asked.total() < 0.4 * TOPICS * len(BROKERS)
@@ -163,7 +163,7 @@ async def test_all_topics_are_queried_only_in_the_first_poll_after_a_snapshot_hi
     assert site.asked.total() < 0.4 * TOPICS * len(BROKERS)
 
 
-async def test_a_partition_that_stays_stale_on_a_broker_is_detected_among_many_that_are_briefly_stale(autojump_clock):
+async def test_a_persistently_stale_partition_is_detected_among_many_briefly_stale_partitions(autojump_clock):
     site, names = Site(), [f"t{number}" for number in range(TOPICS)]
     site.move("t59", missed_by=[10])
     for _ in range(3):

@@ -198,7 +198,7 @@ def run_plan(tmp_path):
 
 @pytest.mark.integration
 @pytest.mark.skipif(not Path("/proc/locks").exists(), reason="the hosts of controllers run Linux")
-def test_no_generated_command_harms_a_file_and_only_a_safe_directory_is_formatted(tmp_path, run_plan):
+def test_generated_format_restart_and_stop_commands_do_not_delete_or_overwrite_existing_data(tmp_path, run_plan):
     seen = Counter()
     for seed in SEEDS:
         with ExitStack() as stack:

@@ -19,7 +19,7 @@ STATES = 6_000
 
 
 @pytest.mark.integration
-def test_no_step_stops_a_node_that_the_cluster_cannot_spare():
+def test_no_migration_step_stops_a_node_needed_for_min_isr_or_for_the_quorum_majority():
     stops = Counter()
     for seed in range(STATES):
         world = World(seed)

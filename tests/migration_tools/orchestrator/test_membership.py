@@ -48,7 +48,7 @@ def new_disk(m, broker_id):
 
 @pytest.mark.integration
 @STAGES
-def test_a_broker_is_added_and_rolls_back_with_the_others(stage):
+def test_a_broker_added_during_a_migration_is_included_in_the_rollback(stage):
     with kafka_migration(simulated=True) as m:
         m.broker(2).stop()
         plan_brokers(m, 1)
@@ -86,7 +86,7 @@ def test_a_rollback_is_refused_before_any_change_if_a_disk_was_formatted_for_kra
 
 
 @pytest.mark.integration
-def test_a_rollback_is_refused_before_any_change_without_a_brokers_former_settings(m):
+def test_a_rollback_is_refused_if_the_backup_of_a_brokers_properties_file_is_missing(m):
     m.advance("dual-write")
     nodes(m).path(2).with_name(nodes(m).path(2).name + BEFORE_MIGRATION).unlink()
     with pytest.raises(ControllerError, match="settings of broker 2"):

@@ -72,7 +72,7 @@ async def test_the_message_json_placeholder_is_escaped_for_use_in_a_json_string(
         "echo {message} | xargs",
     ],
 )
-def test_a_notify_command_that_passes_the_message_to_a_nested_shell_is_refused_with_a_valid_fix(notify):
+def test_a_notify_command_is_refused_if_it_passes_the_message_to_a_nested_shell(notify):
     with pytest.raises(PlanError, match="standard input: write notify = ") as error:
         plan(notify)
     plan(**tomllib.loads(str(error.value).partition(": write ")[2]))
@@ -109,7 +109,7 @@ async def test_the_suggested_replacement_for_a_rejected_notify_command_delivers_
 @pytest.mark.parametrize(
     "host", ["-h", "-oProxyCommand=x", "b 1", "b;c", "{properties}", "$(b)", "b'", "", "b\n", "😀"]
 )
-def test_a_host_that_is_not_one_plain_word_is_refused(host):
+def test_a_plan_is_refused_if_a_host_name_is_empty_or_has_special_characters(host):
     with pytest.raises(PlanError, match='write 1 = "HOST"'):
         plan(host=host)
 

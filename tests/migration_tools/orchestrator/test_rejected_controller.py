@@ -94,7 +94,7 @@ def test_rejected_controller_requests_block_dual_write_but_not_rollback(m):
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_brokers_rejecting_the_controller_block_the_migration_until_accepted_or_fixed(m):
+def test_the_migration_waits_if_brokers_reject_the_controller_unless_the_operator_accepts_the_risk(m):
     rules = reject(m)
     stops(m, "dual-write", 'accept = ["not-following:3000"]')
     reach(m, "dual-write", accept=["not-following:3000"])
@@ -118,7 +118,7 @@ def test_the_migration_stops_after_one_broker_restart_if_brokers_reject_a_restar
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_after_a_failover_the_check_that_brokers_accept_the_controller_is_skipped_until_a_change(m, caplog):
+def test_the_check_for_stale_brokers_is_skipped_after_a_failover_until_the_metadata_changes(m, caplog):
     reach(m, "dual-write")
     m.controller.restart()
     reach(m, "dual-write")

@@ -121,7 +121,7 @@ async def test_polling_is_retried_after_a_pykraft_error_but_other_exceptions_pro
     assert not cluster.reports
 
 
-async def test_the_run_times_out_if_the_cluster_does_not_get_ready(autojump_clock: trio.abc.Clock) -> None:
+async def test_the_orchestrator_times_out_if_partitions_stay_under_replicated(autojump_clock: trio.abc.Clock) -> None:
     cluster = TimedCluster(settle_s=10, sync_s=100)
     assert await run(cluster, ROLLBACK, timeout_s=60) is Outcome.TIMED_OUT
     assert trio.current_time() - cluster.times[0] == pytest.approx(60, abs=2)
@@ -130,7 +130,7 @@ async def test_the_run_times_out_if_the_cluster_does_not_get_ready(autojump_cloc
     assert "timed out after 60 s" in printed
 
 
-async def test_a_run_that_times_out_reports_the_cause_and_a_remedy(autojump_clock: trio.abc.Clock) -> None:
+async def test_the_orchestrator_reports_the_cause_and_a_remedy_if_it_times_out(autojump_clock: trio.abc.Clock) -> None:
     cluster = FailingCluster(PykraftError("no connection"))
     assert await run(cluster, FORWARD, timeout_s=10) is Outcome.TIMED_OUT
     cause, remedy = cluster.reports[-2].splitlines()
@@ -246,7 +246,9 @@ class SlowCluster(TimedCluster):
     ],
     ids=["standby", "rollback window", "long catch-up"],
 )
-async def test_a_healthy_run_sends_no_alarm_however_long_it_takes(autojump_clock: trio.abc.Clock, facts) -> None:
+async def test_the_operator_is_not_alerted_if_the_orchestrator_waits_long_for_a_normal_reason(
+    autojump_clock: trio.abc.Clock, facts
+) -> None:
     cluster = SlowCluster(facts)
     options = {"timeout_s": math.inf, "poll_interval_s": 10, "may_stand_by": True}
     runner = Runner(cluster, cluster, FORWARD, reporter=cluster.reports.append, approver=approve_all, **options)

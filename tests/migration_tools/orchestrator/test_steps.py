@@ -113,7 +113,7 @@ def test_an_interrupted_node_restart_is_resumed_before_any_other_step(steps: int
 
 
 @pytest.mark.parametrize(("runs", "expected"), [(True, Action.WAIT), (False, Action.CHANGE)])
-def test_an_interrupted_restart_waits_for_under_replicated_partitions_unless_its_node_is_down(
+def test_resuming_a_node_restart_waits_for_replicas_to_catch_up_unless_the_node_is_already_down(
     runs: bool, expected: Action
 ) -> None:
     """The cluster may have become unhealthy since the interrupted change began."""
@@ -205,7 +205,7 @@ def test_an_unready_cluster_makes_the_next_step_wait_with_a_reason(
     assert reason in " ".join((*step.reasons, *step.advice))
 
 
-def test_a_rollback_does_not_hand_zookeeper_back_while_a_kraft_controller_still_leads() -> None:
+def test_a_rollback_does_not_release_the_controller_znode_while_a_kraft_controller_still_leads() -> None:
     """The migration plan's `check` command, which tests whether a node is up, can fail for a running controller."""
     cluster = Cluster()
     cluster.go(FORWARD, 6)
@@ -215,7 +215,7 @@ def test_a_rollback_does_not_hand_zookeeper_back_while_a_kraft_controller_still_
     assert next_step(cluster.facts(), ROLLBACK).action is Action.RELEASE
 
 
-def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
+def test_a_rollback_ignores_under_replicated_partitions_while_there_is_no_active_controller() -> None:
     """The KRaft quorum has claimed ZooKeeper and lost its majority, so nobody can elect partition leaders."""
     cluster = Cluster()
     cluster.go(FORWARD, 6)
@@ -236,14 +236,14 @@ def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
     assert step.advice[-1].kind is Wait.STUCK_ISR, "a broker may have lost the thread that reports who is in sync"
 
 
-def test_the_rollback_window_does_not_delay_a_finalization_that_has_begun() -> None:
+def test_the_waiting_period_before_finalization_is_ignored_once_finalization_has_begun() -> None:
     """Finalization waits for a period after the last node restart, but its own restarts must not renew that wait."""
     cluster = Cluster()
     cluster.go(FORWARD, 10)
     assert next_step(cluster.facts(reversible_until="Friday"), FORWARD).action is Action.CHANGE
 
 
-def test_an_election_is_proposed_if_old_controllers_never_start_the_metadata_copy() -> None:
+def test_a_controller_election_is_proposed_if_the_copy_does_not_start_at_metadata_version_3_6() -> None:
     step = next_step(ready_for_the_copy(), FORWARD)
     assert (step.action, step.remedy) == (Action.WAIT, Action.ELECT)
     assert "Missing apiVersion from nodes" in step.reasons[0]
@@ -258,6 +258,6 @@ def test_an_election_is_proposed_if_old_controllers_never_start_the_metadata_cop
         pytest.param({"holder": Controller(broker_id=3000, kraft_controller_epoch=1)}, id="the copy has begun"),
     ],
 )
-def test_no_election_is_proposed_if_it_would_not_start_the_metadata_copy(changes: dict[str, Any]) -> None:
+def test_no_controller_election_is_proposed_unless_it_would_unblock_the_metadata_copy(changes: dict[str, Any]) -> None:
     step = next_step(ready_for_the_copy(**changes), FORWARD)
     assert (step.action, step.remedy) == (Action.WAIT, None)

@@ -96,7 +96,7 @@ def test_restarting_the_leader_is_advised_if_a_running_broker_stays_outside_the_
 
 
 @pytest.mark.parametrize("is_still_registered", [True, False])
-def test_a_restarted_node_whose_check_fails_is_reported_as_dead(is_still_registered):
+def test_a_restarted_node_is_reported_as_dead_if_its_health_check_fails(is_still_registered):
     cluster = Cluster()
     cluster.go(FORWARD, 7)
     cluster.down = None if is_still_registered else 0
@@ -198,7 +198,7 @@ def test_before_the_copy_a_rollback_does_not_retry_a_node_that_fails_in_migratio
     assert (step.action, step.node.node_id, step.mode) == (Action.CHANGE, failed, Mode.ZOOKEEPER)
 
 
-def test_no_broker_stops_before_a_new_active_controller_has_claimed_zookeeper():
+def test_the_migration_waits_until_a_newly_elected_controller_has_taken_over_zookeeper():
     state = in_dual_write()
     state = replace(state, status=replace(state.status, leader_epoch=2))
     assert [reason.kind for reason in next_step(state, FORWARD).reasons] == [Wait.NOT_CLAIMED]
