@@ -116,7 +116,7 @@ def test_after_ms_must_be_a_non_negative_integer(shared, after_ms):
             call(topic, after_ms=after_ms)
 
 
-def test_cleaning_refuses_unknown_topics_and_compact_refuses_uncompacted_ones(shared):
+def test_log_cleaning_methods_raise_if_the_topic_is_unknown_or_has_the_wrong_cleanup_policy(shared):
     with pytest.raises(FaultError, match="no topic 'nothing'"):
         shared.apply_retention("nothing")
     with pytest.raises(FaultError, match=r"cleanup\.policy=compact"):

@@ -47,7 +47,7 @@ def deliver(c, topic, **settings):
     return results[0]
 
 
-def test_brokers_get_ids_ports_and_racks():
+def test_broker_ids_ports_and_racks_are_derived_from_the_cluster_options():
     assert [each[:3] for each in broker_places(3, 9092, ["a", "b"])] == [(1, 9092, "a"), (2, 9093, "b"), (3, 9094, "a")]
     assert [each[:3] for each in broker_places([7, 0], [0, 1234], ())] == [(7, 0, None), (0, 1234, None)]
 
@@ -163,7 +163,7 @@ def test_a_port_in_use_raises_an_error_with_its_address_and_leaves_no_threads_ru
 
 
 @slow
-def test_a_rule_rejects_a_clients_requests_and_the_journal_has_them():
+def test_produce_requests_rejected_by_a_fault_rule_are_recorded_with_their_errors():
     with cluster() as c:
         c.create_topic("orders", assignments=[[2, 3]])
         rule = c.on("Produce", error="NOT_ENOUGH_REPLICAS", times=2)
@@ -192,7 +192,7 @@ def test_the_cluster_outlives_its_active_controller():
 
 
 @slow
-def test_reset_ends_the_faults_of_brokers_and_keeps_the_records():
+def test_resetting_a_cluster_restores_failed_brokers_and_keeps_the_produced_records():
     with cluster() as c:
         c.create_topic("orders", assignments=[[1]])
         assert deliver(c, "orders") == 0

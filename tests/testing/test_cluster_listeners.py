@@ -68,7 +68,7 @@ def test_invalid_listener_or_security_options_raise_an_error_with_the_reason(opt
     assert named in str(raised.value)
 
 
-def test_names_of_listeners_and_mechanisms_keep_their_spelling():
+def test_converting_keywords_to_dotted_config_keys_preserves_listener_and_sasl_mechanism_names():
     given = {"listeners": "MY_OWN://:0", "listener_name_my_own_scram_sha_256_sasl_jaas_config": "x", "a_b": True}
     assert dotted_settings(given) == {
         "listeners": "MY_OWN://:0",

@@ -105,7 +105,7 @@ def write_everywhere(clients, image):
     return errors
 
 
-def test_a_recorded_reassignment_completes_only_after_resume_replication(tmp_path):
+def test_a_reassignment_pending_in_the_log_completes_only_after_the_test_resumes_replication(tmp_path):
     def state(image):
         return image.topics_by_name["orders"].partitions[0]
 
@@ -251,7 +251,7 @@ def test_a_simulated_broker_reuses_the_directory_ids_that_the_log_has_for_its_br
         assert c.read(lambda image: image.brokers[11].directories) == first.brokers[11].directories
 
 
-def test_without_the_authorizer_the_acls_of_a_log_deny_no_user():
+def test_acls_loaded_from_a_log_are_not_enforced_if_no_authorizer_is_configured():
     image = open_log(INCIDENT).image()
     acl = {"resource_type": 2, "resource_name": "t", "pattern_type": 3, "host": "*", "operation": 2}
     apply_messages(

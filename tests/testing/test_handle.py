@@ -38,7 +38,9 @@ def test_brokers_register_with_the_controller_and_appear_in_its_image() -> None:
 
 
 @pytest.mark.integration
-def test_the_controller_uses_the_given_release_ids_and_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_controller_applies_the_release_node_id_cluster_id_and_config_options(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(maintenance, "FENCING_CHECK_INTERVAL_MS_MAX", 10)
     options = {"node_id": 7, "cluster_id": "MkU3OEVBNTcwNTJENDM2Qg", "broker_session_timeout_ms": 300}
     with pykraft.testing.controller(release="3.5-IV2", **options) as c:  # type: ignore[arg-type]
@@ -79,7 +81,7 @@ def test_others(kraft_controller):
     assert "1 passed, 1 error" in done.stdout
 
 
-def test_a_given_directory_is_kept_and_used_again(tmp_path: Path) -> None:
+def test_a_second_controller_can_reuse_a_user_supplied_data_directory(tmp_path: Path) -> None:
     with pykraft.testing.controller(data_directory=tmp_path) as first:
         epoch = first.wait_event("leader")["epoch"]
     with pykraft.testing.controller(data_directory=tmp_path) as second:
@@ -138,7 +140,7 @@ async def test_serve_controller_starts_a_leader_in_a_trio_nursery(nursery: trio.
 
 
 @pytest.mark.integration
-def test_the_fixture_takes_options_from_its_mark(tmp_path: Path) -> None:
+def test_the_kraft_controller_fixture_takes_options_from_its_pytest_mark(tmp_path: Path) -> None:
     (tmp_path / "test_mine.py").write_text(
         "import pytest\n"
         "def test_default(kraft_controller):\n"
@@ -153,7 +155,7 @@ def test_the_fixture_takes_options_from_its_mark(tmp_path: Path) -> None:
     assert "2 passed" in done.stdout, done.stdout + done.stderr
 
 
-def test_any_state_of_the_cluster_can_be_waited_for() -> None:
+def test_wait_returns_once_a_condition_on_the_metadata_image_is_true_or_else_times_out() -> None:
     with pykraft.testing.controller() as c:
         with running([broker_of(c)]):
             assert c.wait(lambda image: not image.brokers[1].fenced if 1 in image.brokers else None)
@@ -191,7 +193,7 @@ def test_a_restart_keeps_the_address_and_metadata_and_raises_the_epoch() -> None
         c.wait_request("BrokerHeartbeat", when=lambda request: len(c.requests("BrokerHeartbeat")) > heartbeats)
 
 
-def test_broker_properties_name_the_quorum_and_a_formatted_directory() -> None:
+def test_generated_broker_properties_contain_the_quorum_voters_and_a_formatted_log_directory() -> None:
     with pykraft.testing.controller() as c:
         properties = c.broker_properties(2, num_partitions=3, auto_create_topics_enable=False)
         assert f"controller.quorum.voters=1@{c.address}\n" in str(properties)

@@ -105,7 +105,7 @@ def test_a_forked_worker_holds_no_socket_of_a_broker(c, write):
         c.restart()
 
 
-def test_a_forked_worker_holds_no_lock(tmp_path):
+def test_a_forked_worker_does_not_inherit_the_journal_and_data_directory_locks(tmp_path):
     journal, lock = JournalFile(tmp_path / "journal", "controller"), DirectoryLock(tmp_path)
     with FORK.Pool(1) as pool:
         pool.apply(int)

@@ -50,7 +50,7 @@ def m():
         ("async_cluster", {}, "async with async_cluster"),
     ],
 )
-def test_a_wrong_option_raises_with_a_hint(start, options, named):
+def test_an_invalid_fixture_option_raises_an_error_with_a_usage_hint(start, options, named):
     with pytest.raises(PykraftError, match=re.escape(named)), getattr(testing, start)(**options):
         pass
 
@@ -95,7 +95,7 @@ def test_a_type_error_from_a_users_callback_propagates_unchanged(c):
         c.read(lambda image: image + 1)
 
 
-def test_a_callbacks_exception_propagates_even_if_its_signature_looks_wrong(c):
+def test_an_exception_from_a_callback_decorated_with_mock_patch_propagates_unchanged(c):
     @mock.patch("os.getcwd")
     def patched(image, getcwd):
         raise LookupError
@@ -212,7 +212,7 @@ def test_errors_distinguish_a_controller_that_has_not_started_from_a_stopped_one
         m.controller.create_topic("t")
 
 
-def test_an_advance_timeout_mentions_a_stopped_broker_only_once(m):
+def test_a_migrations_timeout_error_mentions_a_stopped_broker_only_once(m):
     m.broker(1).stop()
     with pytest.raises(testing.WaitTimeoutError) as raised:
         m.advance("quorum", timeout_s=0.5)

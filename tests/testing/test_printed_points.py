@@ -65,7 +65,7 @@ def assert_included_everywhere(capsys, path, point, offset):
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=2))
 @pytest.mark.parametrize("path", dict.fromkeys(LOGS), ids=lambda path: path.name)
-def test_offsets_and_times_from_history_and_diagnose_select_the_same_change_in_other_commands(capsys, path, seed):
+def test_the_state_at_an_offset_or_time_from_log_history_or_diagnose_includes_the_reported_change(capsys, path, seed):
     log, rng = open_log(path), random.Random(seed)
     findings = [each for each in log.diagnose(risks=True) if each.timestamp_ms]
     changes = [each for name in log.image().topics_by_name for each in log.history(topic=name, partition=0)]
@@ -75,7 +75,7 @@ def test_offsets_and_times_from_history_and_diagnose_select_the_same_change_in_o
         assert_included_everywhere(capsys, path, clock(time_ms, with_day=True, with_ms=True), offset)
 
 
-def test_the_offset_and_time_printed_by_bisect_select_the_same_change_in_other_commands(capsys):
+def test_the_state_at_the_offset_or_time_printed_by_log_bisect_includes_the_reported_change(capsys):
     has_leader = "import json, sys; sys.exit(json.load(sys.stdin)['topics']['orders']['partitions']['7']['leader'] < 0)"
 
     def bisected(*options):
@@ -88,7 +88,7 @@ def test_the_offset_and_time_printed_by_bisect_select_the_same_change_in_other_c
         assert_included_everywhere(capsys, INCIDENT, point, OFFLINE)
 
 
-def test_times_in_the_text_output_of_diagnose_select_the_same_change_in_other_commands(capsys, caplog):
+def test_the_state_at_a_time_printed_by_log_diagnose_includes_the_reported_change(capsys, caplog):
     assert main(["log", "diagnose", str(INCIDENT)]) == 1
     headline, *lines = capsys.readouterr().out.splitlines()
     offsets = {
@@ -102,7 +102,7 @@ def test_times_in_the_text_output_of_diagnose_select_the_same_change_in_other_co
     assert not caplog.text
 
 
-def test_selecting_a_log_position_by_a_whole_second_warns_of_later_changes_in_that_second(capsys, caplog):
+def test_selecting_a_time_without_milliseconds_logs_a_warning_if_that_second_has_later_changes(capsys, caplog):
     [finding] = [each for each in open_log(INCIDENT).diagnose() if each.offset == OFFLINE]
     second = re.search(r"since (\S+):", finding.text)[1]
     with replay(INCIDENT) as r:
@@ -117,7 +117,7 @@ def test_selecting_a_log_position_by_a_whole_second_warns_of_later_changes_in_th
     assert not caplog.text
 
 
-def test_selecting_by_time_suggests_an_offset_if_the_logs_timestamps_go_backwards(tmp_path, capsys, caplog):
+def test_selecting_a_log_position_by_time_logs_a_warning_if_timestamps_go_backwards(tmp_path, capsys, caplog):
     log = Log(tmp_path)
     log.add(*topic("early", [1]), after_s=10)
     offset = log.add(*topic("late", [1]), after_s=-5)
@@ -125,7 +125,7 @@ def test_selecting_by_time_suggests_an_offset_if_the_logs_timestamps_go_backward
     assert f"give offset {offset}" in caplog.text
 
 
-def test_serving_or_replaying_until_an_offset_inside_a_batch_includes_its_change():
+def test_log_serve_and_replay_include_the_change_at_the_until_offset_even_in_mid_batch():
     def leader_at(address):
         partitions = metadata_at(int(address.rpartition(":")[2]))[1]
         return next(state[0] for (name, _, number), state in partitions.items() if (name, number) == ("orders", 7))
@@ -148,13 +148,13 @@ def test_a_cluster_from_a_log_cut_at_a_topic_record_has_all_partitions_of_that_t
     assert f"give offset {first + 2}" in caplog.text
 
 
-def test_the_image_at_a_topics_creation_has_its_partitions_despite_an_elr_clearing_record():
+def test_the_image_at_a_topics_creation_offset_includes_the_partitions_despite_a_clear_elr_record():
     log = open_log(DATA / "shapes/one-combined")
     created = next(log.history(topic="orders")).offset
     assert [*recorded_image(log, created).topics_by_name["orders"].partitions] == [0]
 
 
-def test_an_offset_inside_a_transaction_warns_that_its_change_is_not_visible(tmp_path, capsys, caplog):
+def test_selecting_an_offset_inside_a_metadata_transaction_logs_a_warning(tmp_path, capsys, caplog):
     log = Log(tmp_path)
     before = log.offset
     inside = log.add(BeginTransactionRecord(), *topic("orders", [1], [2])) - 1

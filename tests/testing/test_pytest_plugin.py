@@ -102,7 +102,7 @@ def test_cluster(kafka_cluster_factory):
 
 
 @pytest.mark.integration
-def test_real_kafka_is_skipped_where_it_cannot_run(tmp_path: Path) -> None:
+def test_tests_that_need_real_kafka_are_skipped_if_java_is_missing(tmp_path: Path) -> None:
     printed = run(tmp_path, REAL, "-rs", path=str(tmp_path))
     assert printed.count("cannot run here: not found on the PATH: java") == 3
     assert "Kafka 4.4.0 cannot run here" in printed

@@ -62,7 +62,7 @@ def test_an_isolated_leader_is_replaced_and_catches_up_after_the_partition_heals
 @pytest.mark.integration
 @pytest.mark.kraft_quorum(controllers=2)
 @pytest.mark.expiry
-def test_without_a_majority_nothing_is_acknowledged(kraft_quorum: Quorum) -> None:
+def test_create_topic_fails_with_not_controller_if_the_quorum_has_lost_its_majority(kraft_quorum: Quorum) -> None:
     leader = kraft_quorum.leader
     (other,) = (each for each in kraft_quorum.controllers.values() if each is not leader)
     with pykraft.testing.simulated_brokers(leader, [9]) as (broker,):

@@ -53,7 +53,7 @@ def test_shared_kafka_returns_the_same_cluster_for_the_same_options(shared: Shar
     assert not other.is_running
 
 
-def test_a_fresh_cluster_is_not_shared(shared: SharedKafka) -> None:
+def test_a_cluster_requested_with_the_fresh_option_is_not_shared(shared: SharedKafka) -> None:
     first = shared.get(start)
     with shared.use(start, fresh=True) as own:
         assert own is not first

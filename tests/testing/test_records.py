@@ -89,7 +89,7 @@ def test_the_records_method_returns_what_a_read_committed_consumer_reads(c, clie
     assert [(r.partition, r.offset, r.timestamp_ms, r.key, r.value, r.headers) for r in found] == sorted(expected)
 
 
-def test_the_handles_produce_bypasses_rules_and_the_journal(c):
+def test_the_clusters_produce_method_bypasses_fault_rules_and_the_request_journal(c):
     c.on("Produce", error="NOT_ENOUGH_REPLICAS", optional=True)
     written = [c.produce("orders", each) for each in "abc"]
     assert [(each.partition, each.offset) for each in written] == [(0, 0), (1, 0), (0, 1)]

@@ -143,7 +143,7 @@ def with_a_fetched_snapshot(tmp_path, segment):
         ("empty", {}, 7, ["a", "b"]),
     ],
 )
-def test_a_replay_covers_only_one_side_of_a_gap_between_the_log_segments_and_the_snapshot(
+def test_a_replay_uses_either_the_segments_or_the_snapshot_if_offsets_are_missing_between_them(
     tmp_path, caplog, segment, options, end, topics
 ):
     with replay(with_a_fetched_snapshot(tmp_path, segment), **options) as r, simulated_brokers(r, [7]) as [broker]:
@@ -154,7 +154,7 @@ def test_a_replay_covers_only_one_side_of_a_gap_between_the_log_segments_and_the
 
 
 @pytest.mark.parametrize("options", [{"start": 2, "until": 7}, {"start": 5}])
-def test_a_replay_across_the_gap_before_a_snapshot_is_refused(tmp_path, options):
+def test_a_replay_is_refused_if_the_requested_range_includes_offsets_missing_from_the_log(tmp_path, options):
     path = with_a_fetched_snapshot(tmp_path, "short")
     with pytest.raises(LogError, match="start at offset 7"), replay(path, **options):
         pass
@@ -192,7 +192,7 @@ def test_a_replay_replaces_recorded_addresses_unless_isolate_is_false(tmp_path):
         assert (controllers, {port for _, port in found.values()}) == ({c.address}, recorded_ports)
 
 
-def test_no_op_batches_are_replayed_in_bulk_with_their_recorded_bytes(tmp_path, kraft_replay, monkeypatch):
+def test_a_replay_copies_consecutive_noop_batches_unchanged_and_many_at_a_time(tmp_path, kraft_replay, monkeypatch):
     log = Log(tmp_path)
     for name in "ab":
         log.idle(700)
@@ -210,5 +210,5 @@ def test_no_op_batches_are_replayed_in_bulk_with_their_recorded_bytes(tmp_path, 
     assert (served == recorded, len(released) < 30) == (True, True)
 
 
-def test_advance_accepts_the_kind_names_that_diagnose_prints(kraft_replay):
+def test_a_replay_can_advance_to_a_kind_of_problem_that_log_diagnose_reports(kraft_replay):
     assert kraft_replay(INCIDENT).advance(topic="orders", kind="offline-partition")[-3].offset == 208

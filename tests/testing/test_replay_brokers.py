@@ -70,7 +70,7 @@ def test_a_kafka_broker_that_joins_a_replay_gets_the_recorded_listener_and_direc
         assert "broker.heartbeat.interval.ms" not in found
 
 
-def test_kafka_cluster_overrides_take_precedence_over_replay_settings_without_validation(settings_of, tmp_path, caplog):
+def test_explicit_broker_settings_override_the_settings_derived_from_the_replayed_log(settings_of, tmp_path, caplog):
     with replay(SHAPES / "sasl-listeners") as r:
         own = {"log_dirs": tmp_path / "own", "listeners": "INTERNAL://127.0.0.1:7", "of_a_plugin": 1}
         broker, found = settings_of(r, node_id=1, authorizer_class_name=None, **own)
@@ -154,7 +154,7 @@ def test_a_broker_cannot_join_the_replay_of_a_combined_nodes_log_if_both_have_th
     assert "--node-id 3000" in server.stderr
 
 
-def test_one_node_id_is_refused_for_several_brokers(settings_of):
+def test_the_node_id_option_is_rejected_if_several_brokers_are_requested(settings_of):
     with replay(INCIDENT) as r, pytest.raises(ValueError, match="node_id=11"):
         settings_of(r, brokers=2, node_id=11)
 
@@ -176,7 +176,7 @@ def test_a_zookeeper_mode_broker_cannot_join_a_replay(settings_of):
         ("three-combined-dynamic", {"node_id": 3000, "isolate": False}),
     ],
 )
-def test_replayed_voter_sets_have_the_replays_address_and_share_no_directory_id_with_brokers(shape, options):
+def test_a_replay_rewrites_voters_records_to_contain_the_replaying_controllers_address(shape, options):
     log = open_log(SHAPES / shape)
     of_brokers = {each for broker in log.image().brokers.values() for each in broker.directories}
     with replay(log, **options) as r:
@@ -190,7 +190,7 @@ def test_replayed_voter_sets_have_the_replays_address_and_share_no_directory_id_
             assert of_brokers.isdisjoint(each.voter_directory_id for each in voters)
 
 
-def test_a_replay_step_times_out_if_the_broker_dies_after_fetching_it(monkeypatch):
+def test_a_replay_times_out_waiting_for_a_broker_that_fetched_the_records_and_then_died(monkeypatch):
     monkeypatch.setattr(followers, "SILENCE_S", 0.1)
     with replay(INCIDENT) as r, simulated_brokers(r, [99]) as [broker]:
         r.step(wait_for=99, timeout_s=WAIT_S)

@@ -61,7 +61,7 @@ def test_an_api_versions_request_of_a_newer_client_gets_unsupported_version():
     assert (correlation_id, error_code) == (1, ErrorCode.UNSUPPORTED_VERSION)
 
 
-def test_a_fetch_of_many_no_op_records_is_size_limited_and_the_journal_skips_decoding_them(tmp_path):
+def test_the_request_journal_redacts_a_fetched_secret_without_decoding_every_noop_batch(tmp_path):
     directory = shutil.copytree(INCIDENT, tmp_path / "log")
     image = open_log(directory).image()
     secret = encode_record(ConfigRecord(4, "11", "ssl.key.password", "open sesame"), 0)
@@ -95,7 +95,7 @@ def test_a_replay_step_waits_until_a_kafka_broker_has_registered_and_finished_st
 
 
 @pytest.mark.parametrize(("client_id", "software"), [("raft-client-11", "kgo"), ("11", "apache-kafka-java")])
-def test_wait_for_needs_only_a_fetch_from_a_reader_that_is_not_kafkas_broker(client_id, software):
+def test_a_replay_treats_a_client_other_than_a_kafka_broker_as_caught_up_after_one_fetch(client_id, software):
     with replay(INCIDENT, start=400) as r, reader(r, client_id, software) as send:
         r.broker_properties(11)
         fetch(send, r.offset + 1)
@@ -120,7 +120,7 @@ def test_a_replay_step_timeout_names_the_broker_requests_that_timed_out(monkeypa
     ("key", "fields"),
     [(K.FETCH_SNAPSHOT, {"replica_id": 11, "topics": []}), (K.BROKER_REGISTRATION, {"broker_id": 11})],
 )
-def test_a_replay_timeout_says_that_the_brokers_fetch_snapshot_or_registration_timed_out(monkeypatch, key, fields):
+def test_a_replays_timeout_error_mentions_a_slow_fetch_snapshot_or_registration_request(monkeypatch, key, fields):
     monkeypatch.setattr(timeouts, "REQUEST_TIMEOUT_S", 0.1)
     with replay(INCIDENT, start=400) as r, reader(r, "raft-client-11", "apache-kafka-java") as send:
         if key is K.BROKER_REGISTRATION:

@@ -69,6 +69,6 @@ def test_a_failure_report_includes_a_shared_cluster_only_if_the_test_used_it(pri
     assert "journal of" not in unrelated
 
 
-def test_a_request_prints_as_its_line_in_the_journal(kraft_controller, simulated_brokers):
+def test_the_repr_of_a_recorded_request_shows_the_api_broker_version_and_result(kraft_controller, simulated_brokers):
     simulated_brokers(1)
     assert re.search(r"BrokerRegistration of broker 2, v\d: ok", repr(kraft_controller.requests("BrokerRegistration")))

@@ -32,7 +32,7 @@ def test_brokers_learn_of_each_other_and_of_new_partitions(release: str) -> None
 
 
 @pytest.mark.integration
-def test_a_controlled_shutdown_moves_the_leaders_first() -> None:
+def test_a_controlled_shutdown_moves_partition_leadership_to_the_other_brokers() -> None:
     with controller() as c, simulated_brokers(c, 3) as brokers:
         brokers[0].create_topic("orders", 6, 2)
         leaving, *others = brokers
@@ -170,7 +170,7 @@ def test_catch_up_returns_for_a_silent_broker_that_is_still_unfenced() -> None:
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_catch_up_of_a_reconnected_broker_times_out_if_it_left_the_isr_while_disconnected() -> None:
+def test_waiting_for_a_reconnected_broker_to_catch_up_times_out_if_it_stays_outside_the_isr() -> None:
     with controller(broker_session_timeout_ms=1000) as c:
         address = HostPort.parse(c.address)
         first, second = (SimulatedBroker(each, c.cluster_id, address, heartbeat_interval_s=0.05) for each in (2, 3))

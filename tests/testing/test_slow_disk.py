@@ -34,7 +34,7 @@ def test_a_migration_in_pytests_temporary_directory_calls_no_fsync(kafka_migrati
     assert syncs == []
 
 
-def test_a_replay_and_its_brokers_directories_are_not_synced(kraft_replay, syncs):
+def test_starting_a_replay_and_formatting_a_broker_directory_do_not_call_fsync(kraft_replay, syncs):
     kraft_replay(DATA / "incident/follower").broker_properties(11)
     assert syncs == []
 
@@ -46,7 +46,7 @@ def test_commits_in_a_user_supplied_data_directory_are_fsynced(tmp_path, syncs):
             assert syncs
 
 
-def test_without_sync_disables_fsync_only_below_its_directory_and_until_it_exits(tmp_path):
+def test_the_without_sync_context_manager_disables_fsync_only_inside_the_given_directory(tmp_path):
     paths = [tmp_path / name for name in ("own", "own/log", "own-2", "own/../other", ".")]
     with without_sync(tmp_path / "own"):
         assert [is_synced(path) for path in paths] == [False, False, True, True, True]

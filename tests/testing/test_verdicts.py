@@ -165,7 +165,7 @@ class Snapshot:
     topics: dict
 
 
-def test_the_result_of_read_is_unaffected_by_later_metadata_changes(c, simulated_brokers):
+def test_a_value_read_from_the_metadata_image_is_unaffected_by_later_changes(c, simulated_brokers):
     [broker] = simulated_brokers(1)
     broker.create_topic("first")
     reads = [

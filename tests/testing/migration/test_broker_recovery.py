@@ -45,7 +45,7 @@ def test_a_broker_that_rejects_every_full_leader_and_isr_rejoins_the_isr(m):
     c.wait(lambda image: 2 in image.topics_by_name["orders"].partitions[0].isr, timeout_s=TIMEOUT_S)
 
 
-def test_a_moved_replica_is_stopped_although_its_topic_is_deleted_next(m):
+def test_a_reassigned_replica_gets_stop_replica_even_if_the_topic_is_deleted_immediately_after(m):
     c, topics = m.controller, {f"topic{number}" for number in range(30)}
     for name in topics:
         c.create_topic(name, assignments=[[1, 2]])

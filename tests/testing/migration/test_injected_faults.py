@@ -43,7 +43,7 @@ def test_a_broker_left_stale_by_a_fault_rule_does_not_block_migration_after_the_
     m.advance("dual-write", timeout_s=30)
 
 
-def test_a_stale_broker_blocks_the_migration_unless_a_fault_rule_holds_its_update_metadata(m, monkeypatch):
+def test_a_broker_with_stale_metadata_blocks_the_migration_unless_a_fault_rule_is_the_cause(m, monkeypatch):
     async def without_metadata(*_):
         return BrokerView(has_metadata=False, has_kraft_controller=False, partitions={})
 
@@ -56,7 +56,7 @@ def test_a_stale_broker_blocks_the_migration_unless_a_fault_rule_holds_its_updat
     m.advance("dual-write", accept=["not-following"])
 
 
-def test_a_paused_driver_does_not_stop_the_finalization(m):
+def test_finalization_succeeds_even_if_the_migration_driver_is_paused(m):
     m.advance("kraft-brokers")
     m.controller.migration.hold(before="BECOME_CONTROLLER")
     m.controller.restart()
@@ -75,7 +75,7 @@ def test_a_rollback_waits_if_a_killed_controller_has_a_change_that_zookeeper_lac
 
 
 @three_controllers
-def test_a_rollback_checks_the_newest_controller_log_and_waits_if_most_logs_are_erased(m):
+def test_a_rollback_waits_if_zookeeper_lacks_a_change_or_most_controller_logs_are_erased(m):
     m.advance("dual-write")
     behind = min(node_id for node_id, voter in m.controller.controllers.items() if not voter.is_active)
     m.controllers[behind].kill()

@@ -127,7 +127,7 @@ def test_advancing_a_migration_raises_the_error_of_a_broker_that_fails_to_regist
         kafka_migration.advance("dual-write", timeout_s=3600)
 
 
-def test_the_controller_gets_both_the_broker_settings_and_controller_settings(kafka_migration_factory):
+def test_the_controller_settings_option_is_merged_with_the_settings_inherited_from_brokers(kafka_migration_factory):
     m = kafka_migration_factory(simulated=True, num_partitions=5, controller_settings={"default_replication_factor": 2})
     m.advance("quorum")
     properties = m.controller._threads[0].config.properties
@@ -184,7 +184,7 @@ def test_unknown_stages_brokers_and_modes_raise_fault_error(kafka_migration):
             wrong()
 
 
-def test_kafka_cluster_refuses_a_controller_in_zookeeper_mode(tmp_path):
+def test_a_zookeeper_mode_kafka_cluster_rejects_the_controller_argument(tmp_path):
     with controller() as c, pytest.raises(ValueError, match="kafka_migration"):
         kafka_cluster(tmp_path, mode="zookeeper", controller=c).__enter__()
 

@@ -56,7 +56,7 @@ def wait_stalled(c, problem):
     assert c.migration.state == "SYNC_KRAFT_TO_ZK"
 
 
-def test_like_kafka_a_topic_recreated_during_a_brokers_outage_stays_out_of_sync(m, like_kafka, caplog):
+def test_in_like_kafka_mode_a_topic_recreated_during_a_brokers_outage_stays_out_of_sync(m, like_kafka, caplog):
     c, since = m.controller, m.controller.mark()
     twins.recreate_while_broker_2_is_down(m)
     listed = {len(each.message.live_brokers) for each in c.requests("UpdateMetadata", broker=1, since=since)}
@@ -72,7 +72,7 @@ def test_like_kafka_a_topic_recreated_during_a_brokers_outage_stays_out_of_sync(
     assert reaches(m, "orders", [1, 2])
 
 
-def test_like_kafka_a_topic_recreated_over_a_stray_replica_gets_inconsistent_topic_id(m, like_kafka):
+def test_in_like_kafka_mode_a_topic_recreated_over_a_stray_replica_gets_inconsistent_topic_id(m, like_kafka):
     m.broker(2).stop()
     m.controller.delete_topic("orders")
     m.broker(2).start()
@@ -107,7 +107,7 @@ def test_stray_replicas_and_recreated_topics_are_reported_after_a_broker_kill_or
     assert told(c).get("stray-replica") == "topic moved on broker 2"
 
 
-def test_like_kafka_a_removed_quota_stays_in_zookeeper_and_ip_names_are_escaped(m, like_kafka):
+def test_in_like_kafka_mode_a_removed_quota_stays_in_zookeeper_until_a_failover(m, like_kafka):
     twins.set_quota(m.controller, 1000.0)
     twins.set_quota(m.controller, None)
     assert missing(m) == ["UpdateClientQuota clients/loader"] * like_kafka
@@ -119,7 +119,7 @@ def test_like_kafka_a_removed_quota_stays_in_zookeeper_and_ip_names_are_escaped(
     assert like_kafka or told(m.controller).keys() == {"last-quota", "escaped-address"}
 
 
-def test_like_kafka_a_new_delegation_token_gets_no_change_notification(m, like_kafka):
+def test_in_like_kafka_mode_a_new_delegation_token_gets_no_change_notification(m, like_kafka):
     group_of(m.controller).set_up("token", CreateDelegationTokenRequestData(max_lifetime_ms=-1))
     assert missing(m) == []
     assert ("token_changes" in m.zookeeper.get_children("/delegation_token")) != like_kafka
@@ -160,7 +160,7 @@ def test_in_like_kafka_mode_stop_replica_is_not_sent_while_zookeeper_is_down(m, 
     assert like_kafka or told(c) == {"zookeeper-first": "topic new"}
 
 
-def test_like_kafka_a_write_that_zookeeper_rejects_is_lost(m, like_kafka):
+def test_in_like_kafka_mode_a_write_that_zookeeper_rejects_is_lost(m, like_kafka):
     c = m.controller
     c.on_zookeeper("create", paths.topic("new"), error="NoAuth")
     c.create_topic("new")
@@ -178,7 +178,7 @@ def test_in_like_kafka_mode_an_acl_is_not_written_if_its_parent_znode_is_missing
     assert like_kafka or [*told(m.controller)] == ["no-acl-paths"]
 
 
-def test_like_kafka_the_sync_stalls_on_metadata_that_zookeeper_cannot_store(m, like_kafka):
+def test_in_like_kafka_mode_the_sync_stalls_on_metadata_that_zookeeper_cannot_store(m, like_kafka):
     for problem, change in {"client-metrics": twins.set_subscription, "acl-with-slash": twins.set_acl}.items():
         change(c := m.controller, True)
         c.restart()
@@ -190,7 +190,7 @@ def test_like_kafka_the_sync_stalls_on_metadata_that_zookeeper_cannot_store(m, l
         c.migration.wait("DUAL_WRITE", TIMEOUT_S)
 
 
-def test_like_kafka_unwritten_changes_are_lost_or_stall_the_sync_after_a_failover(m, like_kafka):
+def test_in_like_kafka_mode_changes_fail_to_reach_zookeeper_after_a_failover_during_an_outage(m, like_kafka):
     c = m.controller
     twins.fail_over_without_zookeeper(m, lambda: (c.delete_topic("orders"), c.create_topic("orders")))
     c.migration.wait("DUAL_WRITE", TIMEOUT_S)
@@ -212,7 +212,7 @@ def test_a_migrated_topics_delete_topics_znode_is_ignored_only_in_like_kafka_mod
     assert like_kafka or told(m.controller) == {"forgotten-deletion": "topic orders"}
 
 
-def test_like_kafka_a_new_users_znode_is_world_readable(like_kafka):
+def test_in_like_kafka_mode_a_new_users_znode_is_world_readable(like_kafka):
     avoided, write = [], SetData(paths.user_config("alice"), b"{}", ANY_VERSION)
     differences = DifferencePolicy(like_kafka, lambda difference, _: avoided.append(difference.label))
     (create,) = repair([write], paths.ancestors(write.path), differences, set_acl=True)
@@ -241,7 +241,7 @@ def test_the_like_kafka_option_applies_to_every_controller_of_a_quorum(tmp_path)
 
 
 @pytest.mark.parametrize("workers", chosen("0", nightly=["2"]))
-def test_the_pytest_summary_has_one_line_for_each_avoided_problem(tmp_path, workers):
+def test_the_pytest_summary_lists_each_kafka_bug_that_pykraft_avoided_only_once(tmp_path, workers):
     (tmp_path / "test_stop.py").write_text(
         textwrap.dedent("""
         import pytest

@@ -14,7 +14,7 @@ from tests.testing.migration.twins import TIMEOUT_S
 @pytest.mark.integration
 @pytest.mark.parametrize("like_kafka", [True, False], ids=["like-kafka", "default"])
 @pytest.mark.parametrize("procedure", procedures.PROCEDURES)
-def test_an_operators_mistake_has_the_expected_outcome_with_and_without_like_kafka(procedure, like_kafka, monkeypatch):
+def test_a_faulty_manual_migration_ends_as_expected_in_default_and_like_kafka_mode(procedure, like_kafka, monkeypatch):
     monkeypatch.setattr(procedures, "IN_VAIN_S", 0.5)
     monkeypatch.setattr(procedures, "BROKER_START_S", 1)
     procedure(partial(kafka_migration, simulated=True, like_kafka=like_kafka), not like_kafka)

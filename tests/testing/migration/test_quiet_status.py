@@ -143,7 +143,7 @@ def test_the_orchestrator_warns_before_restarting_brokers_if_dual_write_is_unver
     assert (UNPROVEN in before, UNPROVEN in after, bool(after)) == (like_kafka, False, True)
 
 
-def test_a_run_restarts_no_broker_while_a_change_has_not_reached_zookeeper(migrated):
+def test_the_orchestrator_restarts_no_broker_while_zookeeper_lacks_a_metadata_change(migrated):
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
@@ -157,7 +157,7 @@ def test_a_run_restarts_no_broker_while_a_change_has_not_reached_zookeeper(migra
     until(has_named_the_change, "the timeout names the change", deadline_s=DEADLINE_S)
 
 
-def test_if_dual_write_stalls_wait_until_dual_write_times_out_but_wait_until_copy_succeeds(
+def test_the_wait_command_times_out_for_the_dual_write_stage_if_zookeeper_writes_are_stalled(
     migrated, monkeypatch, capsys
 ):
     m = migrated("dual-write", like_kafka=True)
@@ -253,7 +253,9 @@ def test_status_checks_only_the_dual_write_lag_if_the_changed_znodes_are_unreada
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
-def test_unreadable_user_znodes_do_not_hide_a_stalled_topic_write(is_deleted, migrated, status, monkeypatch):
+def test_status_detects_a_stalled_topic_write_even_if_user_znodes_are_unreadable(
+    is_deleted, migrated, status, monkeypatch
+):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
@@ -428,9 +430,7 @@ def test_a_voter_without_migration_settings_does_not_stop_a_rollback(migrated):
     assert {broker.mode for broker in m.brokers} == {"zookeeper"}
 
 
-def test_status_reports_a_dead_voter_and_does_not_take_a_deposed_leader_for_a_restored_log(
-    migrated, status, monkeypatch, capsys
-):
+def test_status_does_not_mistake_a_deposed_leaders_log_for_a_restored_backup(migrated, status, monkeypatch, capsys):
     m = migrated("dual-write", controllers=3, controller_settings={"controller.quorum.fetch.timeout.ms": 600_000})
     quorum, old = m.controller, m.controller.leader
     successor, third = (each for each in quorum.controllers.values() if each is not old)

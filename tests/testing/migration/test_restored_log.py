@@ -31,7 +31,9 @@ FREQUENT_SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "1000"}
 @pytest.mark.integration
 @pytest.mark.parametrize("elections", [0, 1], ids=["backup-of-the-same-epoch", "backup-of-the-epoch-before"])
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_an_older_log_is_refused_until_the_operator_accepts_the_loss(kafka_migration, tmp_path, elections):
+def test_a_log_restored_from_a_backup_is_refused_until_the_operator_accepts_data_loss(
+    kafka_migration, tmp_path, elections
+):
     m, c = kafka_migration, kafka_migration.controller
     m.advance("dual-write")
     (directory,) = m.controllers.log_dirs
@@ -155,7 +157,7 @@ def test_a_rollback_after_restoring_a_backup_keeps_newer_topics_and_deletes_the_
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_a_corrupt_refused_logs_znode_blocks_dual_write_until_the_operator_accepts_data_loss(kafka_migration, tmp_path):
+def test_dual_write_is_blocked_if_the_znode_that_lists_outdated_logs_is_corrupt(kafka_migration, tmp_path):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)
@@ -185,7 +187,7 @@ def test_after_data_loss_is_accepted_a_restored_backup_resumes_dual_write_across
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_a_restored_backup_is_refused_even_if_it_grew_and_restarted_before_being_checked(kafka_migration, tmp_path):
+def test_a_restored_log_is_refused_even_after_growing_past_zookeepers_offset_and_a_restart(kafka_migration, tmp_path):
     m, c = kafka_migration, kafka_migration.controller
     restore_a_backup(m, tmp_path)
     c.migration.hold(before="WAIT_FOR_CONTROLLER_QUORUM")
@@ -264,7 +266,9 @@ def test_dual_write_resumes_after_retention_has_deleted_the_start_of_the_log(kaf
     controllers=3,
     controller_settings={"controller.quorum.fetch.timeout.ms": 5_000},
 )  # The copied quorum-state may name the voter that starts last as the leader.
-def test_copying_the_newest_log_to_all_voters_loses_no_topic_even_if_its_source_starts_last(kafka_migration, tmp_path):
+def test_copying_the_newest_log_to_all_voters_loses_no_topic_even_if_the_source_voter_starts_last(
+    kafka_migration, tmp_path
+):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)

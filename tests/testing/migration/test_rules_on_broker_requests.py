@@ -44,7 +44,7 @@ def announce(c, name):
         c.wait_request("UpdateMetadata", broker=broker, timeout_s=TIMEOUT_S, **of_topic)
 
 
-def test_a_full_leader_and_isr_that_a_rule_rejects_is_not_resent_and_counts_once_for_the_rule(m):
+def test_a_full_leader_and_isr_is_not_resent_if_a_fault_rule_rejected_it(m):
     c = m.controller
     rule = c.on("LeaderAndIsr", broker=2, error="UNKNOWN_SERVER_ERROR", times=2)
     before = fail_over(c)

@@ -27,7 +27,7 @@ def test_a_reassignment_completes_with_brokers_in_migration_mode_or_kraft_mode(m
     assert reaches(m, "moves", [1])
 
 
-def test_a_rollback_restores_the_isr_after_a_brief_fencing(m):
+def test_a_briefly_fenced_broker_is_back_in_the_isr_after_a_rollback(m):
     m.controller.fence(2)
     m.rollback()
     assert in_zookeeper(m) == (1, [1, 2])

@@ -11,7 +11,7 @@ from pykraft.migration_tools import leaders_log, status_facts, zk_survey
 pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, like_kafka=True, topics={"a": 1})]
 
 
-def test_a_wait_for_the_copy_exits_0_although_dual_write_is_stalled(kafka_migration, monkeypatch, capsys):
+def test_waiting_for_the_copy_stage_exits_with_0_even_if_dual_write_is_stalled(kafka_migration, monkeypatch, capsys):
     m = kafka_migration
     m.advance("dual-write")
     m.zookeeper.set("/migration", m.zookeeper.get("/migration"))  # Kafka's controller never learns the new version.

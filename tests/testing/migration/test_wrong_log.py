@@ -154,7 +154,7 @@ def test_a_log_is_not_reported_as_outdated_after_retention_deletes_its_old_segme
 
 
 @WITH_SNAPSHOTS
-def test_a_refused_log_that_is_restored_again_is_still_reported_as_outdated_after_a_snapshot(
+def test_status_reports_a_previously_refused_log_as_outdated_even_after_a_snapshot(
     kafka_migration, command, tmp_path, monkeypatch
 ):
     def verdict():

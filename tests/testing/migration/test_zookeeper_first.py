@@ -72,7 +72,7 @@ def test_an_unwritable_config_znode_does_not_keep_new_topics_from_the_brokers(m,
     assert "wrong topic config" in caplog.text
 
 
-def test_a_topic_without_configs_reaches_brokers_while_rules_hold_zookeeper_requests(m):
+def test_a_topic_without_configs_reaches_brokers_even_if_fault_rules_block_zookeeper_requests(m):
     c = m.controller
     write = c.on_zookeeper("multi", hold=True)
     c.on_zookeeper("get", hold=True, optional=True)
