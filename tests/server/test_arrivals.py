@@ -39,7 +39,7 @@ def arrivals() -> Iterator[Arrivals]:
         yield made
 
 
-async def test_a_connection_still_waiting_after_the_server_stops_is_cancelled_cleanly(arrivals: Arrivals) -> None:
+async def test_a_task_waiting_for_socket_data_can_be_cancelled_after_the_server_has_stopped(arrivals: Arrivals) -> None:
     ours, theirs = trio.socket.socketpair()
     with ours, theirs:
         async with trio.open_nursery() as waiting:

@@ -99,7 +99,7 @@ async def test_frames_may_come_in_pieces_and_several_at_once(node: Node) -> None
         assert len(set(responses)) == 1
 
 
-async def test_a_connection_over_the_limit_is_closed_until_another_one_ends(
+async def test_new_connections_are_closed_while_max_connections_is_reached(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = await serve_controller(nursery, max_connections=2)

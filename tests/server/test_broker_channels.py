@@ -235,7 +235,7 @@ async def test_c13_only_unfenced_brokers_in_zookeeper_mode_have_a_channel() -> N
         assert cluster.channels._channels.keys() == {1, 3}, "and one that went back to ZooKeeper mode does not"
 
 
-async def test_c18_control_requests_use_the_versions_that_have_is_kraft_controller() -> None:
+async def test_c18_requests_to_brokers_use_api_versions_that_support_the_kraft_controller_flag() -> None:
     """KAFKA-15007: from 3.4-IV0 on, brokers accept the newest versions, and only those have isKRaftController."""
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)
@@ -348,7 +348,9 @@ async def test_a_brokers_missed_deletions_are_discarded_when_it_registers_in_kra
         assert [key for key, _ in broker.received[2:]] == [ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR]
 
 
-async def test_only_the_newest_missed_deletions_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_returning_broker_gets_only_the_newest_topic_deletions_if_it_missed_too_many(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(broker_channels, "MISSED_DELETIONS_MAX", 2)
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)

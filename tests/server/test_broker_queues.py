@@ -15,7 +15,7 @@ from tests.server.channels import is_sending
 from tests.server.scripted_broker import SHRINK, register, started
 
 
-async def test_release_held_sends_the_oldest_deferred_delta_or_drops_it_if_is_lost_is_set(nursery):
+async def test_deferred_deltas_are_sent_in_order_except_for_those_marked_as_lost(nursery):
     cluster = await started(nursery, like_kafka=True)
     for each in (SHRINK, RemoveTopicRecord(topic_id=topic_id(2)), SHRINK):
         cluster.channels.hold_delta(*cluster.commit(each))
@@ -26,7 +26,7 @@ async def test_release_held_sends_the_oldest_deferred_delta_or_drops_it_if_is_lo
     assert not is_sending(cluster.channels)
 
 
-async def test_in_like_kafka_mode_full_metadata_is_built_eagerly_and_not_sent_to_new_channels(nursery):
+async def test_in_like_kafka_mode_a_queued_full_metadata_update_does_not_include_later_changes(nursery):
     cluster = await started(nursery, like_kafka=True)
     cluster.channels.publish_full(cluster.image, 6)
     cluster.channels.hold_delta(*cluster.commit(SHRINK))
@@ -107,7 +107,7 @@ async def test_each_error_in_a_response_is_logged_and_not_retried(nursery, caplo
     assert (await cluster.sent(), [each.levelname for each in caplog.records]) == ("L1 U1", ["WARNING"] * warnings)
 
 
-async def test_a_full_metadata_update_discards_the_deltas_queued_by_hold_delta(nursery):
+async def test_a_full_metadata_update_discards_earlier_deferred_deltas(nursery):
     cluster = await started(nursery, like_kafka=True)
     cluster.channels.hold_delta(*cluster.commit(SHRINK))
     cluster.channels.publish_full(cluster.image, 6)
@@ -117,7 +117,7 @@ async def test_a_full_metadata_update_discards_the_deltas_queued_by_hold_delta(n
     assert (await cluster.sent(), is_sending(cluster.channels)) == ("U1 S", False)
 
 
-async def test_a_deletion_is_forgotten_as_soon_as_its_stop_replica_is_acknowledged(nursery):
+async def test_a_replica_deletion_stops_being_pending_once_the_broker_acknowledges_stop_replica(nursery):
     """Sent again, the StopReplica could delete a newer topic of that name."""
     cluster = await started(nursery)
     ask, undeleted = cluster.ask, []
@@ -159,7 +159,9 @@ async def test_a_late_response_to_an_earlier_request_does_not_dequeue_part_of_a_
     assert await cluster.sent() == "L1 U0 L2 U2"
 
 
-async def test_full_metadata_replaces_a_change_whose_requests_are_not_built_yet(nursery, monkeypatch):
+async def test_a_full_metadata_update_replaces_a_queued_delta_that_is_not_yet_converted_to_requests(
+    nursery, monkeypatch
+):
     async def read_when_idle(_writer, reader, *_):
         await is_idle.wait()
         return reader(cluster.image)

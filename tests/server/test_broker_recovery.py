@@ -163,7 +163,7 @@ async def test_a_rejected_stop_replica_is_not_resent_once_the_broker_may_have_th
     assert await cluster.sent() == FULL
 
 
-async def test_stop_replica_for_a_recreated_topic_stays_pending_after_responses_for_the_old_topic(nursery):
+async def test_a_failed_stop_replica_is_resent_even_if_an_earlier_one_for_the_same_topic_name_succeeded(nursery):
     def respond(request):
         if len(stops(cluster)) > 1:
             raise trio.BrokenResourceError
@@ -222,7 +222,7 @@ async def test_after_a_failover_a_returning_broker_gets_full_metadata_before_top
     assert await cluster.sent() == expected
 
 
-async def test_a_resent_or_late_topic_deletion_adds_a_dummy_partition_so_brokers_forget_the_topic_id(
+async def test_a_resent_topic_deletion_includes_a_dummy_partition_so_that_brokers_drop_the_topic_id(
     nursery, autojump_clock
 ):
     """A Kafka broker that has no partitions of the deleted topic would keep its topic id after a plain deletion."""
@@ -358,7 +358,9 @@ async def test_no_request_is_retried_during_a_zookeeper_outage_except_in_like_ka
     assert await cluster.sent() == "L1 U1"
 
 
-async def test_without_zookeeper_an_idle_connection_is_replaced_before_a_request(nursery, autojump_clock):
+async def test_an_idle_broker_connection_is_reopened_before_the_next_request_if_zookeeper_is_down(
+    nursery, autojump_clock
+):
     """Brokers close idle connections, and a failed request is not retried while ZooKeeper is unavailable."""
     cluster = await started(nursery)
     for state, connections in (SessionState.CONNECTED, 1), (SessionState.SUSPENDED, 2):

@@ -62,7 +62,9 @@ async def first_batches(node: Node) -> list[Any]:
     return list(iter_batches(records.records))
 
 
-async def test_a_log_begins_with_the_bytes_that_kafka_writes(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_new_dynamic_quorum_writes_the_same_initial_records_as_kafka(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     write_meta_properties(tmp_path, MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", 3000, RECORDED_DIRECTORY, version=1))
     node = await serve_controller(nursery, data_directory=tmp_path, node_id=3000, release="4.1", **BOOTSTRAP)
     segment = segments(tmp_path)[0].read_bytes()
@@ -121,7 +123,7 @@ async def test_a_directory_formatted_without_voters_stays_at_kraft_version_0(
     assert node.services.quorum.kraft_version == 0
 
 
-async def test_static_voters_are_not_in_the_log(nursery: trio.Nursery) -> None:
+async def test_a_static_quorum_writes_no_voters_record(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, **BOOTSTRAP, **STATIC)
     assert node.services.quorum.kraft_version == 0
     assert await control_types(node) == [[LEADER_CHANGE]]

@@ -134,7 +134,7 @@ class StalledStream(io.BytesIO):
 
 
 @pytest.mark.integration
-def test_a_log_that_nobody_reads_does_not_block(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logging_drops_messages_instead_of_blocking_if_nobody_reads_the_output(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "LOG_LINES_QUEUED_MAX", 10)
     stream = StalledStream()
     handler = LogHandler(stream)

@@ -110,7 +110,9 @@ async def test_a_waiting_fetch_does_not_block_other_connections(node: Node) -> N
         nursery.cancel_scope.cancel()
 
 
-async def test_a_wrong_epoch_is_an_error_and_an_offset_past_the_end_gets_a_diverging_epoch(node: Node) -> None:
+async def test_a_fetch_gets_an_error_for_a_wrong_epoch_and_a_diverging_epoch_for_an_offset_past_the_end(
+    node: Node,
+) -> None:
     async with connected(node) as client:
         result = partition(await client.ask(fetch(node, 1, epoch=9, last_epoch=1)))
         assert result.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
@@ -194,7 +196,9 @@ async def test_a_static_voter_set_cannot_be_changed(nursery: trio.Nursery) -> No
         assert (await client.ask(update)).error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
 
 
-async def test_an_append_completes_waiting_fetches_in_limited_groups(nursery: trio.Nursery) -> None:
+async def test_waiting_fetches_are_completed_in_small_groups_so_that_other_requests_are_not_starved(
+    nursery: trio.Nursery,
+) -> None:
     """The sockets are polled for other requests after every `FETCHES_AT_ONCE` responses."""
     node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
     polls = Polls()

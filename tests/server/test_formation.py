@@ -173,7 +173,7 @@ async def test_a_node_on_port_0_treats_a_listening_bootstrap_server_as_another_n
         ("formatted-standalone-4.4.0", ["--voters=3000@here:9093,2@there:9093"], "voters in the log are 3000"),
     ],
 )
-async def test_directory_and_flags_decide_whether_a_new_node_bootstraps_joins_or_fails(
+async def test_a_new_node_creates_or_joins_a_quorum_depending_on_its_options_and_data_directory(
     names, tmp_path, formatted, words, expected
 ):
     directory = tmp_path / "data"
@@ -204,7 +204,7 @@ def test_malformed_initial_controllers_are_a_config_error(text):
 
 
 @pytest.mark.integration
-async def test_nodes_sharing_a_config_form_one_quorum_and_force_standalone_recovers_it_from_one_node(
+async def test_force_standalone_recovers_an_auto_joined_quorum_from_a_single_surviving_node(
     tmp_path, addresses, impatient
 ):
     file = [SERVERS + ",".join(addresses.values()), AUTO_JOIN]

@@ -47,7 +47,7 @@ def describe(*names: str) -> DescribeConfigsRequestData:
     )
 
 
-async def test_a_resource_named_many_times_is_described_once(node: Node) -> None:
+async def test_describe_configs_returns_one_result_if_the_request_repeats_a_resource(node: Node) -> None:
     async with connected(node) as client:
         (once,) = (await client.ask(describe("1"))).results
         assert (await client.ask(describe(*["1"] * 1_000))).results == [once]

@@ -82,7 +82,7 @@ async def test_a_broker_that_registers_during_the_scan_for_unregistered_brokers_
 
 
 @pytest.mark.integration
-async def test_a_broker_whose_registration_an_interceptor_drops_is_not_reported(
+async def test_a_broker_is_not_reported_as_failing_to_join_if_an_interceptor_drops_its_registration(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Even a dropped registration shows that the broker's controller.quorum.voters points to this controller."""
@@ -109,7 +109,7 @@ async def test_a_broker_whose_registration_an_interceptor_drops_is_not_reported(
 
 
 @pytest.mark.integration
-def test_a_voter_is_not_reported_in_a_release_whose_controllers_do_not_register(monkeypatch, caplog):
+def test_a_voter_is_not_reported_as_an_unregistered_broker_in_release_3_6(monkeypatch, caplog):
     monkeypatch.setattr(module, "REGISTRATION_MS_MAX", 0)
     monkeypatch.setattr(module, "CHECK_INTERVAL_MS", 10)
 
@@ -129,7 +129,7 @@ def test_a_voter_is_not_reported_in_a_release_whose_controllers_do_not_register(
     assert reported() == {"7"}
 
 
-async def test_only_the_broker_id_of_a_registration_is_decoded(
+async def test_the_join_failure_reporter_decodes_only_the_broker_id_of_a_registration_request(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
     """The request can be 100 MB, and its sender may not be authenticated."""

@@ -62,7 +62,7 @@ def test_each_setting_has_the_default_of_the_release(release):
         (7, ["--override=log.dirs=kafka-logs"], "kafka-logs"),
     ],
 )
-def test_the_data_directory_defaults_to_kafkas_unless_pykrafts_is_already_formatted_for_this_node(
+def test_the_default_directory_is_kafka_logs_unless_pykraft_data_is_formatted_for_this_node(
     node_in_pykraft_data, arguments, expected
 ):
     format_directory("kafka-logs")

@@ -36,7 +36,9 @@ def deletion(count: int) -> DeleteTopicsRequestData:
     return DeleteTopicsRequestData(topics=topics, timeout_ms=60_000)
 
 
-async def test_others_are_served_while_a_large_request_is_decoded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_heartbeats_are_served_while_a_large_request_is_being_decoded(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The patched decoder blocks until heartbeats get responses, so it would deadlock on the event loop."""
     others_served = threading.Event()
     in_time: list[bool] = []
@@ -104,7 +106,7 @@ async def test_a_request_with_too_many_partitions_gets_policy_violation(
     assert len(partitions) == 2 or "it names 3 partitions, and 2 are allowed" in moved.error_message
 
 
-def test_locating_a_decode_error_stops_after_5000_fields() -> None:
+def test_the_decoder_searches_at_most_5000_fields_for_the_position_of_an_error() -> None:
     """In a truncated message, the decoder finds the incomplete field only if it is among the first 5000."""
     long, short = (deletion(count).encode(VERSION) for count in (careful.FIELDS_MAX, 100))
     with pytest.raises(DecodeError, match=r"topics\[\d+\].* only 5000 fields are checked one by one"):

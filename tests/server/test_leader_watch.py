@@ -42,7 +42,7 @@ def test_log_recover_is_not_suggested_while_a_majority_responds():
     assert "log recover" not in waiting.reason
 
 
-def test_a_node_without_a_leader_reports_that_its_directory_id_differs_from_the_voter_sets():
+def test_a_leaderless_node_reports_a_directory_id_mismatch_with_the_voter_set():
     waiting = describe_waiting(quorum(is_voter=False, failures={("c2", 9093): None}), CONFIG)
     assert "voter 1 has another directory.id" in waiting.reason
     assert "Start the missing voters" in waiting.reason

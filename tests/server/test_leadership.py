@@ -211,7 +211,7 @@ async def test_other_tasks_run_while_one_large_batch_is_applied(tmp_path, nurser
     assert max(after - before for before, after in pairwise(seen)) <= 21
 
 
-async def test_a_loading_node_rejects_writes_at_once_and_reads_never_see_a_partly_applied_batch(
+async def test_a_standby_rejects_writes_and_delays_reads_while_applying_a_large_batch(
     tmp_path, nursery, applied, monkeypatch
 ):
     monkeypatch.setattr(image_loader, "SLICE_RECORDS", 10)

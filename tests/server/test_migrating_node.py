@@ -156,7 +156,7 @@ async def test_a_node_takes_zookeepers_cluster_id_and_advertises_zk_migration_re
         assert (await client.ask(HELLO, 4)).zk_migration_ready is True
 
 
-async def test_c14_only_broker_and_controller_registrations_change_in_pre_migration(
+async def test_c14_pre_migration_allows_registrations_but_rejects_topic_and_config_changes(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:
     node = await migrating(nursery, zookeeper)
@@ -201,7 +201,7 @@ async def test_c37_heartbeats_are_served_while_metadata_is_copied_from_zookeeper
 
 
 @pytest.mark.integration
-async def test_a_migrated_partition_gets_a_new_leader_if_its_leader_dies_while_still_fenced(
+async def test_a_migrated_partition_gets_a_new_leader_if_the_old_leader_dies_before_being_unfenced(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:
     """Migrated brokers keep their leaderships from ZooKeeper, but are fenced until they have read the migrated log."""
@@ -268,7 +268,7 @@ async def test_a_node_without_a_cluster_id_waits_until_zookeeper_has_one(
     assert node.cluster_id == CLUSTER_ID
 
 
-async def test_a_node_with_cluster_id_serves_while_zookeeper_has_none(
+async def test_a_node_with_a_configured_cluster_id_serves_requests_before_the_cluster_id_znode_exists(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper, waits: trio.Event
 ) -> None:
     """Kafka's controller also keeps running, because it may be started before the first broker."""

@@ -95,7 +95,7 @@ async def test_an_idle_controller_appends_noop_records(nursery: trio.Nursery) ->
     assert names == {"NoOpRecord"}
 
 
-async def test_below_metadata_version_3_3_iv1_there_are_no_no_op_records(nursery: trio.Nursery) -> None:
+async def test_noop_records_are_not_written_if_the_metadata_version_is_below_3_3_iv1(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, inter_broker_protocol_version="3.3-IV0", metadata_max_idle_interval_ms=1)
     end = node.log.end_offset
     async with connected(node) as client:
@@ -117,7 +117,9 @@ async def test_finalized_features_survive_a_restart(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("release", ["4.1", "4.2"])
-async def test_a_removed_topic_config_is_dropped_on_load_from_4_2_on(release: str, tmp_path: Path) -> None:
+async def test_an_obsolete_topic_config_is_dropped_at_startup_if_the_release_is_at_least_4_2(
+    release: str, tmp_path: Path
+) -> None:
     """As in Kafka, earlier releases keep the removed config and reject all changes to that topic's configs."""
     async with trio.open_nursery() as nursery:
         node = await serve_controller(nursery, data_directory=tmp_path)

@@ -140,7 +140,7 @@ async def test_a_voters_record_truncated_before_its_flush_completes_does_not_cha
     assert driver.voter_ids == (1,)
 
 
-async def test_records_that_are_read_after_a_leader_change_are_not_sent(
+async def test_a_fetch_returns_no_records_if_leadership_is_lost_while_the_log_is_being_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with former_majority(tmp_path) as (driver, log):

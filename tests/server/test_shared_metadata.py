@@ -127,7 +127,9 @@ async def test_a_change_committed_while_full_metadata_is_being_built_still_reach
 
 
 @pytest.mark.usefixtures("large")
-async def test_concurrent_large_requests_are_limited_and_unresponsive_brokers_block_no_others(nursery, monkeypatch):
+async def test_unresponsive_brokers_occupy_the_limited_slots_for_large_requests_only_until_a_timeout(
+    nursery, monkeypatch
+):
     monkeypatch.setattr(broker_channels, "LARGE_REQUEST_TURN_MS", 60_000)
     cluster = Cluster(monkeypatch)
     cluster.silent = set(range(BROKERS))

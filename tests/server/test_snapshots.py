@@ -148,7 +148,7 @@ async def test_a_snapshot_waits_for_the_end_of_a_transaction(tmp_path: Path) -> 
         await until(lambda: keeper.log.snapshots == [(22, 1)])
 
 
-async def test_a_transaction_that_begins_during_a_snapshot_delays_it(
+async def test_a_snapshot_in_progress_waits_until_a_newly_begun_transaction_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(snapshots_module, "CHUNK_RECORDS", 1)

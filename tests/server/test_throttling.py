@@ -68,7 +68,7 @@ async def test_a_request_over_quota_is_rejected_in_new_api_versions_and_only_thr
     assert await node.writer.read(lambda image: set(image.topics_by_name)) == {"next"}
 
 
-async def test_the_connection_of_a_throttled_direct_client_is_muted(
+async def test_a_throttled_clients_next_request_is_served_only_after_the_throttle_time(
     mock_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
     """The client's second request is served only after the throttle time. Other clients are served meanwhile."""

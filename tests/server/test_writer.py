@@ -59,7 +59,9 @@ async def test_queued_operations_are_written_in_order_in_one_append(harness: Har
     assert [offset for offset, _ in harness.published] == [0, 3]
 
 
-async def test_an_operation_sees_what_the_one_before_it_wrote(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_a_queued_operation_sees_the_changes_of_an_earlier_operation(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     writer = await harness.start(nursery)
     harness.gate = trio.Event()
     seen: list[dict[str, str]] = []
@@ -260,7 +262,9 @@ async def test_in_pre_migration_a_write_gets_not_controller_unless_it_sets_runs_
     assert await writer.read(configs) == {"b": "1"}
 
 
-async def test_a_transaction_is_published_once_at_its_end(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_a_transactions_changes_are_published_as_one_delta_when_the_transaction_ends(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     writer = await harness.start(nursery)
     await writer.write(writes(ApiMessageAndVersion(BeginTransactionRecord(name="copy"), 0)))
     await writer.write(writes(config("a")))
@@ -412,7 +416,7 @@ async def test_a_time_sliced_operation_fails_with_not_controller_when_leadership
     assert refused.value.code is ErrorCode.NOT_CONTROLLER
 
 
-async def test_a_later_epoch_does_not_finish_an_operation_whose_records_were_lost(harness, nursery):
+async def test_a_time_sliced_operation_fails_if_a_reelection_discards_some_of_its_records(harness, nursery):
     writer = await harness.start(nursery)
 
     def time_slice(ctx):
