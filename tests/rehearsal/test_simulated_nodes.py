@@ -171,7 +171,7 @@ def test_the_orchestrator_finishes_despite_zookeeper_disconnects_and_session_exp
     assert cluster.nodes.restarts == ONCE
 
 
-def test_the_migration_waits_for_a_broker_that_is_replaced_in_each_stage(cluster: Cluster) -> None:
+def test_the_migration_completes_even_if_a_broker_goes_down_temporarily_in_every_stage(cluster: Cluster) -> None:
     """A broker goes down after each stage's first restart, and is replaced after three health checks."""
     replaced, looks = set[tuple[bool, str]](), Counter[int]()
 
@@ -222,7 +222,7 @@ def test_only_one_of_two_concurrent_orchestrators_restarts_nodes(
     assert cluster.nodes.restarts == Counter({0: 2, 1: 2, CONTROLLER: 1})
 
 
-def test_a_second_orchestrator_waits_during_the_last_restart_too(cluster: Cluster) -> None:
+def test_the_lock_blocks_a_second_orchestrator_even_during_the_migrations_last_node_restart(cluster: Cluster) -> None:
     """During the last restart all files are in KRaft mode, but the lock in ZooKeeper must still hold."""
     codes = []
 
@@ -289,7 +289,7 @@ def test_agents_reach_the_target_stage_although_the_leading_agent_is_killed_repe
     assert all(count <= 2 * ONCE[node_id] for node_id, count in cluster.nodes.restarts.items())
 
 
-async def test_an_agent_recreates_its_report_when_its_predecessors_session_expires(
+async def test_a_restarted_agent_recreates_its_status_znode_when_the_old_zookeeper_session_expires(
     cluster: Cluster, autojump_clock: trio.abc.Clock
 ) -> None:
     """A killed agent restarts at once, while its old ZooKeeper session expires only seconds later."""
@@ -421,7 +421,7 @@ def test_a_restart_or_stop_command_that_has_no_effect_is_retried_and_reported(
     assert trio.run(cluster.orchestrate, phases) is Outcome.REACHED
 
 
-def test_a_broker_that_died_after_its_restart_is_started_by_the_next_run(cluster: Cluster) -> None:
+def test_rerunning_the_orchestrator_starts_a_broker_that_died_after_being_restarted(cluster: Cluster) -> None:
     assert trio.run(cluster.orchestrate, FORWARD[:2]) is Outcome.REACHED
     lines = []
 
@@ -491,7 +491,7 @@ async def test_a_returning_agent_does_not_restart_a_running_node_for_a_stale_req
     assert commands_.count("restart 0") == restarts
 
 
-def test_a_rollback_through_agents_retries_an_ineffective_restart_and_bumps_state_znode_versions(
+def test_a_rollback_through_node_agents_retries_a_restart_command_that_had_no_effect(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dual_write_with_epoch_9_and_version_7(cluster)
@@ -527,7 +527,7 @@ def test_a_rollback_through_agents_retries_an_ineffective_restart_and_bumps_stat
     assert cluster.nodes.restarts[1] >= 2
 
 
-async def test_a_change_is_refused_if_the_nodes_agent_is_too_old(cluster: Cluster) -> None:
+async def test_the_orchestrator_refuses_to_reconfigure_a_node_whose_agent_version_is_too_old(cluster: Cluster) -> None:
     """An old agent, whose report has no revision number, would not apply the brokers' settings to the controller."""
     plan = cluster.nodes.plan
     async with cluster.connect() as port, AgentsCluster(plan, cluster.directory, cluster.connect).opened() as planned:
