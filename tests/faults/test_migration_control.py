@@ -19,7 +19,7 @@ from .migrating_cluster import migrating_cluster
 
 
 @pytest.mark.integration
-def test_a_held_migration_advances_one_state_per_step() -> None:
+def test_stepping_a_paused_migration_advances_the_driver_by_one_state() -> None:
     with migrating_cluster(held_before="WAIT_FOR_BROKERS") as cluster:
         assert isinstance(cluster.zookeeper, FakeZooKeeper)
         migration, nodes = cluster.c.migration, cluster.zookeeper.tree.nodes
@@ -57,7 +57,7 @@ def test_a_topic_that_is_marked_for_deletion_while_it_is_copied_is_deleted() -> 
         assert not cluster.zookeeper.tree.nodes[paths.DELETE_TOPICS].children
 
 
-def test_holding_at_an_unknown_or_unreached_state_raises() -> None:
+def test_pausing_a_migration_raises_if_the_state_is_unknown_or_is_not_reached_in_time() -> None:
     with pykraft.testing.controller() as c:
         with pytest.raises(
             FaultError, match=r"'DUAL_WRITES' is not a known migration state: did you mean 'DUAL_WRITE'\?"

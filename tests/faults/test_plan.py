@@ -34,7 +34,7 @@ def plan(folder: Path, text: str) -> Path:
     return path
 
 
-def test_a_plan_may_state_its_format(tmp_path):
+def test_a_fault_plan_with_an_explicit_format_version_is_loaded(tmp_path):
     rules = Rules()
     load_plan(plan(tmp_path, 'format = 1\n[[on]]\napi = "Fetch"\ndrop = true'), rules)
     assert len(rules) == 1
@@ -150,7 +150,7 @@ def test_an_invalid_plan_is_refused_with_its_path_and_the_reason(text: str, mess
 
 
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
-def test_plan_options_match_the_python_parameters(kind: Kind) -> None:
+def test_a_toml_fault_rule_accepts_each_parameter_of_the_equivalent_python_method(kind: Kind) -> None:
     """A TOML rule may have more options than its Python method has named parameters, if the method takes `**fields`."""
     parameters = inspect.signature(getattr(Controller, kind.name)).parameters
     named = {name for name, each in parameters.items() if each.kind is not each.VAR_KEYWORD and name != "self"}

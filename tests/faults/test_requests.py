@@ -96,7 +96,7 @@ def test_rules_with_a_count_take_precedence_over_unlimited_rules(c: Controller) 
     assert found == ["NOT_CONTROLLER", "STALE_BROKER_EPOCH", "UNKNOWN_SERVER_ERROR", "UNKNOWN_SERVER_ERROR"]
 
 
-def test_callbacks_can_supply_or_change_responses_and_change_requests(c: Controller) -> None:
+def test_a_fault_rules_callback_can_build_the_response_or_modify_the_request_or_response(c: Controller) -> None:
     def respond(request: Request) -> HeartbeatResponse:
         return HeartbeatResponse(error_code=request.message.broker_id)
 
@@ -156,7 +156,7 @@ def test_close_and_truncate_rules_reset_the_connection_and_a_drop_rule_sends_no_
         assert heartbeat(connection) is USUAL
 
 
-def test_a_held_request_gets_its_response_after_release(c: Controller) -> None:
+def test_a_hold_rule_delays_the_response_until_the_rule_is_released(c: Controller) -> None:
     held = c.on("BrokerHeartbeat", hold=True)
     with connect(c) as connection:
         connection.send(Heartbeat(broker_id=2), 1)
@@ -190,7 +190,7 @@ def test_an_injected_fetch_error_is_top_level_or_per_partition_as_in_kafka(c: Co
 
 
 @pytest.mark.parametrize("corrupt", ["crc", "length", "offset", "epoch"])
-def test_corrupt_changes_one_byte_of_the_chosen_batch_field(c: Controller, corrupt: Any) -> None:
+def test_the_corrupt_option_alters_one_byte_in_the_chosen_field_of_a_fetched_batch(c: Controller, corrupt: Any) -> None:
     rule = c.on("Fetch", broker=2, corrupt=corrupt)
     with connect(c) as connection:
         responses = [connection.ask(fetch(c), 17, FetchResponseData) for _ in range(2)]
@@ -254,7 +254,9 @@ def test_a_rule_that_makes_a_request_unencodable_raises_protocol_error_from_wait
     rule.remove()
 
 
-async def test_a_request_is_not_held_if_its_rule_is_released_concurrently(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hold_rule_does_not_block_a_request_if_another_thread_has_just_released_the_rule(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The test releases the rule in its own thread while the controller is about to hold a request."""
     rules = Rules()
     rule = request_rule(rules, "BrokerHeartbeat", hold=True)
@@ -275,7 +277,7 @@ def test_a_rules_description_includes_zero_and_false_options_but_omits_defaults(
     assert request_rule(Rules(), "Fetch", drop=True, times=1, delay_s=0.0).description == "on('Fetch', drop=True)"
 
 
-def test_a_corrupt_rule_skips_fetches_without_records(c: Controller) -> None:
+def test_a_rule_for_corrupting_records_is_not_used_up_by_an_empty_fetch_response(c: Controller) -> None:
     rule = c.on("Fetch", broker=2, corrupt="crc")
     request = fetch(c)
     request.topics[0].partitions[0].fetch_offset = c.read(lambda image: image.offset) + 1

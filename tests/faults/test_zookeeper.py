@@ -51,7 +51,7 @@ async def side() -> Side:
 @pytest.mark.parametrize(
     ("name", "error"), [("ConnectionLoss", ConnectionLossError), ("SessionExpired", SessionExpiredError)]
 )
-async def test_a_write_with_an_injected_disconnect_takes_effect_only_if_the_rule_sets_applied(
+async def test_a_write_that_gets_an_injected_disconnect_is_stored_only_if_the_applied_option_is_true(
     side: Side, name: str, error: type[ZooKeeperError], applied: bool
 ) -> None:
     rule = zookeeper_rule(side.rules, "set", "/a*", error=name, applied=applied)
