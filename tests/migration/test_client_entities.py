@@ -1,4 +1,4 @@
-"""Quotas, credentials and secrets in the forms that ZooKeeper holds them in."""
+"""Tests how quotas, SCRAM credentials and encrypted passwords are encoded in ZooKeeper."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests that znode names that differ only in spelling, such as escaping, mean the same user, client id or IP."""
+"""Tests user, client id, IP and ACL znodes whose names have several spellings, such as `ann@x` and `ann%40x`."""
 
 import json
 from unittest.mock import Mock

@@ -1,4 +1,4 @@
-"""A small migration with every kind of metadata, with a failure injected at each ZooKeeper request in turn."""
+"""Tests a small migration under lost ZooKeeper requests, outages, controller crashes and leader changes."""
 
 from __future__ import annotations
 

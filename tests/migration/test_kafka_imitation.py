@@ -1,4 +1,4 @@
-"""With `like_kafka`, taking over and writing to ZooKeeper fail in the same cases as in Kafka's controller.
+"""Tests that `like_kafka` reproduces known failures of Kafka's controller in taking over and writing to ZooKeeper.
 
 By default, pykraft reports that Kafka would have failed, and continues.
 """

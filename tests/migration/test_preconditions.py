@@ -1,4 +1,4 @@
-"""The copy begins only when every broker of the cluster is registered in migration mode, and can be reached."""
+"""Tests the migration's preconditions: brokers are registered and reachable, and the metadata log is not outdated."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Converting ZooKeeper read results. A missing znode yields None, and any other error is raised."""
+"""Tests the helpers that convert ZooKeeper read results, config paths and quotas for the metadata copy."""
 
 from random import Random
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""After random metadata changes, incremental writes and a full reconcile produce the same znodes."""
+"""Tests on random metadata that a reconcile finds nothing to write after incremental writes or an earlier reconcile."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""For each documented difference from Kafka, the shortest migration procedure that triggers it, and its result."""
+"""Short migration procedures with operator mistakes, and how each ends under Kafka's controller and under pykraft."""
 
 from typing import NamedTuple
 
