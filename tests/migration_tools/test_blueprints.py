@@ -1,4 +1,4 @@
-"""Tests on generated clusters that a dry run blocks exactly the migrations that would go wrong on real Kafka."""
+"""Tests that a migration dry run reports the expected blockers for the clusters that `blueprints.py` generates."""
 
 import json
 from random import Random

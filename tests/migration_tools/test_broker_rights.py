@@ -1,4 +1,4 @@
-"""The preflight says for every controller whether the brokers will accept its requests."""
+"""Tests the preflight check of whether the brokers will authorize a controller's requests."""
 
 import json
 import ssl

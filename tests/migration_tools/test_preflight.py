@@ -1,4 +1,4 @@
-"""Tests each migration precondition by changing a healthy cluster so that exactly that precondition fails."""
+"""Tests the migration preflight's blockers and warnings by introducing problems into a healthy cluster."""
 
 from __future__ import annotations
 

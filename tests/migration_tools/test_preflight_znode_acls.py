@@ -1,4 +1,4 @@
-"""The preflight reports a znode's ACL exactly if ZooKeeper would reject a write of the migration."""
+"""Tests that the preflight reports znode ACLs that would make ZooKeeper reject the migration's writes."""
 
 import pytest
 

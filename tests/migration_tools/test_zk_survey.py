@@ -1,4 +1,4 @@
-"""The connection of the migration tools to ZooKeeper."""
+"""Tests that the migration tools log ZooKeeper's address while they wait for it to respond."""
 
 import socket
 

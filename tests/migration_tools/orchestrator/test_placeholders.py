@@ -1,4 +1,4 @@
-"""Placeholder values reach a migration plan's shell commands as literal text, however the commands are quoted."""
+"""Placeholder values reach a migration plan's shell commands as literal text, or else the plan is refused."""
 
 import json
 import subprocess
