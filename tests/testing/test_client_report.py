@@ -1,4 +1,4 @@
-"""The report of a failed test names its cause first."""
+"""Tests that a failed test's report shows the Kafka client's error in its first lines."""
 
 import re
 import subprocess

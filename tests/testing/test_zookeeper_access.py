@@ -1,4 +1,4 @@
-"""How tests and scenarios reach a ZooKeeper."""
+"""Tests the `connected` context manager, which opens a ZooKeeper session for a test or scenario."""
 
 from __future__ import annotations
 

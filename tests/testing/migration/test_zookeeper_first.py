@@ -1,4 +1,7 @@
-"""Kafka's controller writes to ZooKeeper before it notifies brokers. pykraft must give clients the same guarantees."""
+"""Tests which changes pykraft writes to ZooKeeper before it notifies brokers, and which reach brokers earlier.
+
+Kafka's controller writes to ZooKeeper first, so that a broker finds a new topic's config there.
+"""
 
 import pytest
 
