@@ -1,4 +1,4 @@
-"""Invalid bytes close their connection with one log line, and no other connection is affected."""
+"""Tests how a controller handles malformed frames, invalid requests, and idle or excess connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The invariants of the channels to ZooKeeper-mode brokers, with a scripted broker and a virtual clock."""
+"""Tests how ZooKeeper-mode brokers are brought up to date after failed requests, fencing or a failover.
+
+The tests use a scripted broker and a virtual clock.
+"""
 
 import pytest
 import trio

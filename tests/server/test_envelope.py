@@ -1,4 +1,4 @@
-"""Envelope: the order of its checks, its own errors, and the inner response."""
+"""Tests Envelope requests, in which brokers forward client requests: validation, errors and the inner response."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a controller does with the records that the leader sends it."""
+"""Tests how a follower handles truncated or corrupt batches in a Fetch response."""
 
 from __future__ import annotations
 

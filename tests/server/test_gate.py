@@ -1,4 +1,4 @@
-"""All of a node's I/O passes through its `Gate`, where an interceptor can observe, change, reject or drop it."""
+"""Tests a node's `Gate`, where interceptors can observe or fail Kafka requests, log writes and ZooKeeper requests."""
 
 from __future__ import annotations
 

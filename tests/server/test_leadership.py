@@ -1,4 +1,4 @@
-"""A standby takes over with its image, and its authorizer has exactly the ACLs that are in effect in the log."""
+"""Tests how a standby controller updates its metadata image and ACLs while it follows and when it becomes leader."""
 
 from itertools import pairwise
 from random import Random

@@ -1,4 +1,4 @@
-"""A proxy in front of a controller. Brokers cannot bypass it, and interceptors can observe and change the traffic."""
+"""Tests the proxy in front of a controller: rewriting controller addresses, and recording or intercepting requests."""
 
 from __future__ import annotations
 

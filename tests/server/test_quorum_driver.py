@@ -1,4 +1,4 @@
-"""The driver keeps the Raft node, the disk and the responses consistent."""
+"""Tests the Raft quorum driver when disk I/O fails, or overlaps with a leader change or a truncation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The clock that leaves out the time in which an event loop could not run."""
+"""Tests the timeout clock, which does not advance while an event loop is blocked or paused."""
 
 import math
 import time

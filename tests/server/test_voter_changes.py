@@ -1,4 +1,4 @@
-"""Voters come and go while a quorum runs (KIP-853)."""
+"""Tests adding voters to a running quorum and removing them (KIP-853)."""
 
 from __future__ import annotations
 

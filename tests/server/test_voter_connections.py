@@ -1,4 +1,4 @@
-"""No connection to another controller outlives the node or its SASL session."""
+"""Tests that connections to other controllers are closed at shutdown and reopened when their SASL session expires."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a migrating node gets its cluster id; with a fake ZooKeeper and a virtual clock."""
+"""Tests how a migrating node connects to ZooKeeper and gets its cluster id, with a fake ZooKeeper and virtual clock."""
 
 import pytest
 import trio
