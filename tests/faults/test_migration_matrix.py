@@ -1,4 +1,4 @@
-"""Interrupts a migration at each point, and checks that no acknowledged change is lost and ZooKeeper matches the log.
+"""Injects faults throughout a migration. No acknowledged change may be lost, and ZooKeeper must match the log.
 
 The tests use a fake ZooKeeper, or a real one with a chroot per migration. Normally each ZooKeeper request gets one of
 five faults, in rotation. The nightly build injects all five at each request.

@@ -1,4 +1,4 @@
-"""A fault rule that has to build a message ignores requests with an unknown API version."""
+"""A fault rule with a `respond` or `change_request` callback skips forwarded requests with an unknown API version."""
 
 import pytest
 
