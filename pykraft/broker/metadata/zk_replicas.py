@@ -29,7 +29,8 @@ class SimulatedReplicas:
 
     `partitions` has the latest state of each replica by (topic, partition), `metadata` the state of every partition in
     the cluster, and `live_brokers` the ids of the live brokers. `logs` has the topic id of each replica on the disk,
-    which outlasts a restart. `revision` counts the requests. Without `rules`, every request is accepted.
+    which outlasts a restart. `revision` counts the requests. `rules` validates each request; if it is None, every
+    request is accepted.
     """
 
     def __init__(self, rules: ReplicaRules | None = None, logs: dict[PartitionName, Uuid] | None = None) -> None:
