@@ -78,7 +78,7 @@ class Results:
         return MetBy.OLD_VERSIONS if is_old else MetBy.OTHER_USES
 
     def _stops(self, id_: str) -> dict[str, list[str]]:
-        """Return the client libraries that a response difference breaks, by ability, such as storing records.
+        """Map each ability, such as storing records, to the client libraries that lose it through this difference.
 
         If a client breaks only with compression, the compression type is added to its name.
         """
