@@ -67,7 +67,7 @@ class Lab:
         self.close()
 
     def close(self) -> None:
-        """Kill all processes: clients first, then the nodes in reverse order of their start.
+        """Kill all processes: clients first, then the nodes in reverse order of when they were first added.
 
         An error about one process is raised after all the others have been killed.
         """
