@@ -169,7 +169,8 @@ def _brokers(before: Facts, now: Facts) -> Iterator[Difference]:
 def _controller(before: Observation, now: Observation) -> Iterator[Difference]:
     """Yield a difference for each KRaft controller setting whose value matches no broker's in the baseline.
 
-    Every broker's value is acceptable, because any broker could have been the ZooKeeper-mode controller.
+    Every broker's value is acceptable, because any broker could have been the ZooKeeper-mode controller. Only the
+    settings in `_CONTROLLER_GROUPS` are compared, without hidden values and settings that no broker had.
     """
     brokers = before.facts.get(Aspect.BROKER_CONFIG, {})
     for config in now.facts.get(Aspect.CONTROLLER_CONFIG, {}).values():
