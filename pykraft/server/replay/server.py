@@ -95,7 +95,8 @@ class ReplaySettings:
 
     Initially, brokers can fetch the log through offset `start`, or by default as far as they need for their startup.
     The replay ends with the batch that contains `until`. With a `pace`, it advances at that multiple of the recorded
-    speed, beginning with the first Fetch. `Addresses` describes `hosts` and `isolate`.
+    speed, beginning with the first Fetch. `hosts` and `isolate` control how the recorded addresses are rewritten; see
+    the class `Addresses`.
     """
 
     start: int | None = None
