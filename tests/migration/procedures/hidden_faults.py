@@ -96,7 +96,7 @@ async def silent_address(operator, status):
 
 
 async def wrong_address(operator, status):
-    """Check that the status suggests a wrong chroot if --zookeeper points to no cluster or to another one."""
+    """Check that the status is blocked and mentions the chroot if --zookeeper points to no or another cluster."""
     found = await status("--zookeeper", operator.rng.choice(["no-chroot", "other-cluster"]))
     assert ["chroot" in detail for detail in _blocks(found)] == [True]
     assert "empty data directory" not in json.dumps(found)
