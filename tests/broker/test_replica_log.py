@@ -235,7 +235,7 @@ def test_deleting_records_keeps_the_leader_epochs_from_the_new_log_start_offset_
 
 
 @pytest.mark.parametrize("attributes", [0, 0x01, 0x40])
-def test_count_committed_includes_plain_and_committed_batches_next_to_an_abort(attributes):
+def test_count_committed_includes_non_transactional_and_committed_records_but_not_aborted_ones(attributes):
     body = compress(Compression(attributes & 7), record(0, b"v"))
     plain = batch_of(body, 1, 1, attributes=attributes, producer=(4, 0, 0))
     assert count_committed(appended(log_of(), plain, transactional(4), plain, marker(4))) == 2
