@@ -48,7 +48,7 @@ def answers(log, *, elections=True):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_each_releases_dump_text_reads_like_the_binary_log(release, read, caplog):
+def test_each_releases_dump_text_parses_to_the_same_metadata_as_the_binary_log(release, read, caplog):
     segment, snapshot = recorded(release)
     text, names_leader = recorded_text(release), release >= "4.1"
     assert answers(read(text), elections=names_leader) == answers(open_log(segment.parent), elections=names_leader)
@@ -59,7 +59,7 @@ def test_each_releases_dump_text_reads_like_the_binary_log(release, read, caplog
 
 @pytest.mark.integration
 @pytest.mark.parametrize("path", kafka_logs(), ids=lambda path: "/".join(path.parts[-2:]))
-def test_text_and_json_dumps_read_like_the_binary_log(path, read, caplog):
+def test_text_and_json_dumps_parse_to_the_same_metadata_as_the_binary_log(path, read, caplog):
     binary = open_log(path)
     for text in (text_of(path), json_of(path)):
         assert answers(read(text)) == answers(binary)
