@@ -61,5 +61,7 @@ async def test_messages_are_reported_as_unreplicated_unless_the_next_leader_has_
 
 
 @pytest.mark.parametrize(("cut_off", "awaited"), [([], {"a-0": {2, 3}}), ([3], {"a-0": {2}}), ([1], {})])
-def test_a_rollback_waits_for_a_lagging_follower_only_if_follower_and_leader_get_metadata_updates(cut_off, awaited):
+def test_a_rollback_waits_for_a_lagging_follower_unless_it_or_its_leader_is_cut_off_from_the_controller(
+    cut_off, awaited
+):
     assert recoverable({"a-0": {2, 3}}, [Partition("a", 0, 1, [1, 2, 3], [1], 1)], cut_off) == awaited
