@@ -95,7 +95,7 @@ class Histories(RuleBasedStateMachine):
             return
         assert state.leader_epoch == before.leader_epoch
         assert before.leader_id in (-1, state.leader_id)
-        assert before.voted_id in (-1, state.voted_id) or state.leader_id >= 0
+        assert before.voted_id in (-1, state.voted_id) or (state.voted_id == -1 and state.leader_id >= 0)
 
     def check_fetch(self, response: FetchResponseData) -> None:
         """Assert that the high watermark never falls within an epoch, since that would crash an observer."""
