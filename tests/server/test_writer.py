@@ -74,11 +74,12 @@ async def test_a_queued_operation_sees_the_changes_of_an_earlier_operation(
         clients.start_soon(writer.write, writes(config("a")))
         await trio.testing.wait_all_tasks_blocked()
         clients.start_soon(writer.write, writes(config("b")))
+        await trio.testing.wait_all_tasks_blocked()
         clients.start_soon(writer.write, read_config)
         await trio.testing.wait_all_tasks_blocked()
         assert seen == []
         harness.gate.set()
-    assert seen == [{"a": "1", "b": "1"}] or seen == [{"a": "1"}]
+    assert seen == [{"a": "1", "b": "1"}]
 
 
 async def test_a_read_sees_committed_state_only(harness: Harness, nursery: trio.Nursery) -> None:
