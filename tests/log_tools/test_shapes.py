@@ -9,6 +9,7 @@ import pytest
 from pykraft import open_log
 from pykraft.cli.main import main
 from pykraft.config.properties import Properties
+from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
 from pykraft.lab.readiness import STARTED
 from pykraft.log.meta_properties import read_meta_properties
@@ -94,6 +95,7 @@ def test_real_brokers_follow_a_replayed_log_without_connecting_to_the_addresses_
     Each replay uses the default controller id, unless that id is also the broker's.
     """
     log, release = with_addresses_at(trap, shape, tmp_path / "log"), SHAPES[shape][1]
+    jars.ensure(release)
     with ExitStack() as stack:
         watched = stack.enter_context(replay(log))
         joined = stack.enter_context(replay(log, node_id=3000 if "combined" in shape else None))
