@@ -96,7 +96,7 @@ async def silent_address(operator, status):
 
 
 async def wrong_address(operator, status):
-    """Check that the status is blocked and mentions the chroot if --zookeeper points to no or another cluster."""
+    """Check that the status is blocked and mentions the chroot if --zookeeper does not point to this cluster."""
     found = await status("--zookeeper", operator.rng.choice(["no-chroot", "other-cluster"]))
     assert ["chroot" in detail for detail in _blocks(found)] == [True]
     assert "empty data directory" not in json.dumps(found)
