@@ -107,7 +107,10 @@ class MissedDeletions:
             self._forget(broker_id, started, position)
 
     def on_response(self, broker_id: int, request: ControlRequest, response: Message, position: int) -> None:
-        """Drop the pending deletions that a broker's response confirms. A replica whose StopReplica failed stays."""
+        """Drop the pending deletions that a broker's response confirms.
+
+        A replica whose StopReplica failed stays pending, unless the error is FENCED_LEADER_EPOCH.
+        """
         if isinstance(request, UpdateMetadataRequestData) and isinstance(response, UpdateMetadataResponseData):
             broker, is_full = self._brokers[broker_id], request.type == RequestType.FULL
             broker.has_metadata |= is_full and not response.error_code

@@ -87,7 +87,7 @@ class ZkTopic(msgspec.Struct, gc=False):
     """A topic's znodes. `assignment` is None when the topic's znode does not exist or cannot be read (see `exists`).
 
     `partitions` has the state of each partition whose state znode exists, None where it cannot be read;
-    `partition_epochs` the versions of those znodes; `configs` is None when the topic has no config znode.
+    `partition_epochs` the versions of those znodes; `configs` is None when the topic has no valid config znode.
     """
 
     exists: bool = False
