@@ -193,9 +193,10 @@ def tree_from_json(content: bytes, source: str) -> TreeDump:
 async def load_tree(
     port: ZooKeeperPort, tree: Mapping[str, ZnodeDump], *, ephemerals: Ephemerals = Ephemerals.SKIP
 ) -> None:
-    """Create every znode of `tree`; none of them may exist yet. It is not one transaction.
+    """Create the znodes of `tree`; none of them may exist yet. It is not one transaction.
 
-    Raises RequestFailedError naming the first znode that could not be created.
+    By default, ephemeral znodes are skipped. Raises RequestFailedError naming the first znode that could not be
+    created.
     """
     batch: list[list[Op]] = []
     for ops in _packed(_load_ops(tree, ephemerals), port.request_bytes_max, port.session.chroot):
