@@ -167,7 +167,8 @@ class LineWriter:
 class EventWriter:
     """An `Emit` that writes JSON lines. With EVENTS_QUEUED_MAX events queued, it drops new ones and warns once.
 
-    Programs read the address from the first line, so events before `ready` are written after it.
+    Programs read the address from the first line, so events before `ready` are written after it. An early
+    `no_leader` is dropped.
     """
 
     def __init__(self, stream: BinaryIO) -> None:

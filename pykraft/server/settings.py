@@ -87,7 +87,7 @@ class NodeSettings(msgspec.Struct, frozen=True):
     additional_listeners: tuple[AdditionalListener, ...] = ()
     formation: Formation = Formation()
     metrics_are_optional: bool = False
-    """Whether the node runs without metrics if their address is in use."""
+    """Whether the node runs without metrics if their address cannot be bound."""
     on_wait: Callable[[str | None], None] | None = None
     """Called with a description of what the startup waits for in ZooKeeper, and with None when the wait ends."""
     watch_gauges: Callable[[Callable[[], dict[str, dict[str, float | str]]]], Awaitable[None]] | None = None

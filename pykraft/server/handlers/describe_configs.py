@@ -27,7 +27,7 @@ from pykraft.server.registry import at_each, handles
 from pykraft.server.services import RequestContext
 
 CONFIGS_DESCRIBED_MAX: Final = 200_000
-"""The most configs in one response, which is enough for 6 000 topics."""
+"""The number of configs in a response after which further resources are rejected. It is enough for 6 000 topics."""
 RESOURCES_PER_READ: Final = 10
 """The resources described per read of the image, before other tasks run. A broker has 300 configs, a topic 30."""
 REJECTED_AT_ONCE: Final = 2_000

@@ -3,8 +3,8 @@
 - Waits at most the request's timeoutMs in the controller's queue.
 - Needs ALTER on the cluster.
 - A request-level error sets the top-level code (v1+) and that of every named partition.
-- A request with more than PARTITIONS_NAMED_MAX partitions gets only a top-level POLICY_VIOLATION (44). Kafka has no
-  such limit.
+- A request with more than PARTITIONS_NAMED_MAX partitions gets only a top-level POLICY_VIOLATION (44), or in v0 an
+  empty response. Kafka has no such limit.
 """
 
 from __future__ import annotations
