@@ -146,7 +146,10 @@ def _context(settings: SecuritySettings) -> ssl.SSLContext | None:
 
 
 def _login(settings: SecuritySettings) -> ZooKeeperLogin | ZooKeeperKerberos | None:
-    """Return the user in the section `Client` of the JAAS file; None without the file or the section, as in Java."""
+    """Return the login in the JAAS file's section `Client`, or in the one that `zookeeper.sasl.clientconfig` names.
+
+    As in Java, the result is None without the file or the section, or if `zookeeper.sasl.client` is false.
+    """
     if not is_true(settings.get("sasl.client") or "true"):
         return None
     context = file_context(settings.config, settings.get("sasl.clientconfig") or "Client")
