@@ -159,7 +159,7 @@ class KafkaConfig(Mapping[str, str]):
         return key in self.unknown or bool(self.known.get(key))
 
     def parsed(self, key: str, parse: Callable[[str], T], default: str = "") -> T:
-        """Apply `parse` to the value of `key`, or to `default` if the key is not set.
+        """Apply `parse` to the value of `key`, or to `default` if the key is absent.
 
         A ValueError from `parse` is raised as a ConfigError that names the key.
         """
@@ -200,11 +200,11 @@ class KafkaConfig(Mapping[str, str]):
     # -- synonyms and prefixes -------------------------------------------------------------------------------------
 
     def first_key(self, *keys: str) -> str:
-        """Return the first of the synonymous `keys` that is set, or the last key if none is set."""
+        """Return the first of the synonymous `keys` that is present, even if empty, or else the last key."""
         return next((key for key in keys if key in self), keys[-1])
 
     def key_for(self, key: str, listener: str, mechanism: str = "") -> str:
-        """Return the most specific form of `key` that is set for a listener.
+        """Return the most specific form of `key` that is present for a listener, or else `key` itself.
 
         The order is `listener.name.LISTENER.MECHANISM.KEY`, `listener.name.LISTENER.KEY`, and then `KEY`. As in Kafka,
         the prefixes must be in lower case.
