@@ -608,7 +608,7 @@ def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | No
 def _unenforced_acls(brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
     """Yield a blocker for each controller that has no authorizer to enforce the ACLs in ZooKeeper.
 
-    Yields nothing if no broker has an authorizer, since the ACLs are then leftovers.
+    Yields nothing if brokers' files are given and none has an authorizer, since the ACLs are then leftovers.
     """
     if brokers and not any(config.is_set("authorizer.class.name") for config in brokers.values()):
         return

@@ -178,7 +178,8 @@ class _Observer:
     def _is_granted(self, request: str, code: int, aspect: str) -> bool:
         """Record a request's error code and return whether it succeeded.
 
-        A rejection marks `aspect` as unobserved. Raises NodeRequestError for a transient error.
+        A rejection other than SECURITY_DISABLED marks `aspect` as unobserved. Raises NodeRequestError for a transient
+        error.
         """
         if code in _TRANSIENT:
             raise NodeRequestError(f"{request} failed with {error_name(code)}")

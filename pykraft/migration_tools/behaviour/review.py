@@ -27,7 +27,10 @@ def unaccepted(differences: Iterable[Difference], acceptances: Acceptances) -> l
 
 
 def difference_findings(differences: Sequence[Difference], baseline: Baseline, *, can_stop: bool) -> list[Finding]:
-    """Return a finding for each difference: a blocker if the migration can still stop, otherwise a warning."""
+    """Return findings for the differences: blockers if the migration can still stop, otherwise warnings.
+
+    The differences of an aspect beyond the first LISTED_MAX share one finding.
+    """
     severity = Severity.BLOCKER if can_stop else Severity.WARNING
     since = real_time.utc_text("%Y-%m-%d %H:%M UTC", baseline.recorded_s)
     findings, counts = [], Counter[str]()

@@ -169,7 +169,10 @@ class AgentsExecutor(Executor):
         await super()._execute_change(port, step)
 
     async def _change(self, step: Step, node: NodeState) -> None:
-        """Wait until the node's agent has applied the change. Raises ChangeError if the agent reports a failure."""
+        """Wait until the node's agent has applied the change.
+
+        Raises ChangeError if the agent reports a failure, or NodeRequestError if it declines the request as stale.
+        """
         is_repeat = step.no_effect is not None
         while True:
             try:

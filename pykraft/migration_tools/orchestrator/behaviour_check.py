@@ -221,7 +221,7 @@ async def advertised_listeners(
 
 
 async def _topic_ids(port: ZooKeeperPort) -> dict[str, str]:
-    """Return the id of each topic in ZooKeeper, or an empty text for a topic without an id."""
+    """Return the id of each topic in ZooKeeper that is not marked for deletion, or "" for a topic without an id."""
     existing, deleted = await topic_names(port)
     names, ids = sorted(set(existing) - set(deleted)), {}
     for name, result in zip(names, await get_data_many(port, [paths.topic(name) for name in names]), strict=True):

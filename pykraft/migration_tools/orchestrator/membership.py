@@ -54,7 +54,7 @@ def forward_refusals(state: ClusterState, *, finalizes: bool) -> Iterator[Reason
 def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
     """Yield reasons to refuse a rollback because it would fail after the controllers have been stopped.
 
-    Yields nothing if the rollback has already stopped a controller.
+    Yields nothing if the cluster has no working controller, or if the rollback has already stopped a controller.
     """
     if state.has_no_controller or (state.is_claimed and has_stopped_voter(state.nodes, state.status)):
         return

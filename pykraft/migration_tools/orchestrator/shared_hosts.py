@@ -59,7 +59,7 @@ def footprint(kind: Kind, node_id: int, host: str, config: KafkaConfig) -> Footp
 
 
 def shared(controller: Footprint, others: Iterable[Footprint]) -> Iterator[Finding]:
-    """Yield a blocker for each directory and port that a controller shares with one of the `others`."""
+    """Yield a blocker for the first directory, and for each port, that a controller shares with each of `others`."""
     for other in others:
         if other.node_id == controller.node_id or not _is_same_host(controller, other):
             continue
