@@ -79,7 +79,10 @@ def validate_offset_and_epoch(log: LogFacts, offset: int, epoch: int) -> Verdict
 
 
 def fetch_verdict(log: LogFacts, offset: int, epoch: int) -> Verdict:
-    """Validate the offset and epoch of a Fetch. An empty replica must load the latest snapshot, if there is one."""
+    """Validate the offset and epoch of a Fetch.
+
+    An empty replica must load the latest snapshot, unless there is none or it is the bootstrap snapshot.
+    """
     latest = log.latest_snapshot
     if offset == 0 and latest is not None and latest != BOOTSTRAP_SNAPSHOT:
         return SnapshotNeeded(*latest)
