@@ -71,7 +71,7 @@ class MetadataLog:
     Threads: any number may read while one appends; `append` calls wait for one another. Reads see only records
     that are on disk. `close` waits for both.
 
-    Once open, it changes files through `disk`.
+    Appends write to the files through `disk`.
     """
 
     def __init__(self, directory: Path, config: LogConfig, lock: DirectoryLock, loaded: LoadedLog) -> None:
