@@ -35,7 +35,7 @@ def shared(items: Iterable[T]) -> tuple[T, ...]:
 def new_partition(topic: TopicImage, record: PartitionRecord, offset: int) -> PartitionRegistration:
     """Build a partition's state from a PartitionRecord.
 
-    Raises ReplayError if it has no replicas, or if the numbers of replicas and directories differ.
+    Raises ReplayError if it has no replicas, or if it has directories but not one for each replica.
     """
     if not record.replicas or (record.directories and len(record.directories) != len(record.replicas)):
         raise ReplayError(
