@@ -27,8 +27,8 @@ _ENFORCED: Final = frozenset({
 })  # fmt: skip
 """The settings that are rejected outside their range in Kafka 3.9.
 
-Any other setting out of range gets only a warning. This set must not grow, so that existing configurations keep
-working.
+Most other settings get only a warning when they are out of range; `invalid_values` has the exceptions. This set must
+not grow, so that existing configurations keep working.
 """
 _QUORUM_TIMES: Final = frozenset(
     f"controller.quorum.{name}.ms"

@@ -52,7 +52,8 @@ class TopicConfigRules:
         """Validate a topic's config names, values and their combinations, as LogConfig.validate does in KRaft mode.
 
         `configs` are the topic's new overrides, and `existing` its current ones. An invalid name or value that the
-        topic already has, for example from a migration, blocks no other change. Raises ConfigValueError.
+        topic already has, for example from a migration, blocks no other change, unless Kafka 4.0 has removed that
+        config. Raises ConfigValueError.
         """
         for name in configs:
             is_new = configs[name] != existing.get(name)
