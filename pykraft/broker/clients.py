@@ -92,7 +92,7 @@ class ClientService:
 
     @property
     def is_healthy(self) -> bool:
-        """Whether the broker runs, and neither it nor its listener has a fault."""
+        """Whether the broker is running and unfenced, and neither it nor its listener has a fault."""
         broker = self._broker
         faults = (
             broker.is_cut_off,

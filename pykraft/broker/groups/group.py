@@ -506,7 +506,8 @@ class Group:
     def _complete_join(self, now_s: float) -> None:
         """End the join phase, and begin the next generation.
 
-        Dynamic members that have not rejoined are removed. Static members stay until their sessions expire.
+        Dynamic members that have not rejoined are removed. Static members stay until their sessions expire. If only
+        static members remain and none has rejoined, the join phase continues.
         """
         self._initial_delay_end_s = None
         for member in [*self.members.values()]:

@@ -53,8 +53,9 @@ class Dispatcher:
     def versions(self, api: ApiSpec, *, for_librdkafka: bool) -> range:
         """Return the versions of an API to advertise in ApiVersions.
 
-        These are the stable versions of the broker's release. A forwarded API is limited to what the controller
-        supports.
+        These are the stable versions of the broker's release, with two exceptions for librdkafka: Produce starts at
+        version 0 for all clients, and librdkafka may get newer versions of the APIs in NEW_HEARTBEATS. A forwarded API
+        is limited to what the controller supports.
         """
         broker, forwarder = self._services.broker, self._services.forwarder
         lowest, highest = api.min_version, api.max_version - api.latest_version_unstable

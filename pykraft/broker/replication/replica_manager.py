@@ -259,7 +259,7 @@ class ReplicaManager:
         self.changed.notify()
 
     def stop(self) -> None:
-        """Forget everything but the logs, at the end of an incarnation."""
+        """Stop all replicas and forget the fetch sessions, at the end of an incarnation. The logs are kept."""
         self._leadership_watchers.clear()
         self._failed.clear()
         self._isr_checks, self.isr_check_s = {}, math.inf

@@ -100,7 +100,10 @@ class TransactionTable:
         return record
 
     def end_write(self, transactional_id: str, *, is_replicated: bool) -> None:
-        """Finish a pending write: adopt the new state if it was replicated, and otherwise keep the old one."""
+        """Finish a pending write: adopt the new state if it was replicated, and otherwise keep the old one.
+
+        An epoch bump that fences the producer may be kept even then; see `Transaction.after_rejection_of`.
+        """
         self.overdue.discard(transactional_id)
         transaction = self._pending.pop(transactional_id)
         if is_replicated and transaction.state is State.Dead:

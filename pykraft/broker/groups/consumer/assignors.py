@@ -99,7 +99,10 @@ class _Balancer:
                 self._give(topic, index, member_id)
 
     def balance(self, free: Sequence[TopicPartition]) -> Shares:
-        """Hand out the `free` partitions, then move partitions until a pass over all topics has moved none."""
+        """Hand out the `free` partitions, then move partitions until a pass over all topics has moved none.
+
+        It stops after BALANCE_PASSES_MAX passes at the latest.
+        """
         indexes: dict[Uuid, list[int]] = {topic: [] for topic in self._topics}
         for topic, index in free:
             indexes[topic].append(index)
