@@ -207,7 +207,8 @@ def is_of_controllers(key: str) -> bool:
 def check_needed_protocols(settings: Iterable[str], protocols: Collection[SecurityProtocol] | None) -> None:
     """Raise ConfigError for a TLS, SASL or listener setting that no configured listener would use.
 
-    `protocols` has the listeners' security protocols, or is None if `listeners` is not set.
+    For reauthentication, authentication delay and delegation token settings, only log a warning. `protocols` has the
+    listeners' security protocols, or is None if `listeners` is not set.
     """
     has_tls, has_sasl = (any(getattr(each, kind) for each in protocols or ()) for kind in ("has_tls", "has_sasl"))
     for key in settings:

@@ -31,7 +31,7 @@ TOPICS_SHOWN_MAX: Final = 10
 def choose_partition(
     brokers: ClusterBrokers, name: str, key: bytes | None, partition: int | None, turn: int
 ) -> TopicPartition | None:
-    """Return the partition for a new record, or None for an unknown topic. Raises FaultError.
+    """Return the partition for a new record, or None for an unknown topic. Raises FaultError, RejectedError.
 
     Records without a key are distributed round-robin over the partitions that have a leader.
     """

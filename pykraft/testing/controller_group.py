@@ -126,7 +126,8 @@ class ControllerGroup:
     def wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
         """Call `found` after each event and request until it returns a truthy value, and return that value.
 
-        If `timeout_s` passes first, return the last (falsy) value.
+        If `timeout_s` passes first, return the last (falsy) value. Raises ControllerError if the value is falsy and a
+        controller has failed, or none is running.
         """
 
         def found_while_running() -> T:

@@ -56,7 +56,10 @@ def drop_from_isrs(brokers: ClusterBrokers, broker_id: int, keys: Sequence[Topic
 
 
 def elect(handle: Quorum, found: Sequence[Found], *, unclean: bool) -> str | None:
-    """Hold an election for each partition, and return a note if some failed. Raises RejectedError if all did."""
+    """Hold an election for each partition. Return a note if some elections failed, or if none was needed.
+
+    Raises RejectedError if all failed.
+    """
     failed = []
     has_elected = False
     for partition in found:

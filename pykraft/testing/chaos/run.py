@@ -221,7 +221,10 @@ class ChaosDriver:
         return aimed(fault, rates, ledger.consumers.latest_client)
 
     def _wait_for_application(self) -> bool:
-        """Wait until the application produces or fetches. Return False if it does not within `start_timeout_s`."""
+        """Wait until the application produces or fetches. Return False if it does not within `start_timeout_s`.
+
+        If the chaos run writes input records, only a fetch counts.
+        """
         ledger = self.history.ledger
         timeout_s = self._options.start_timeout_s
         if not self._sleep_until(lambda: ledger.consumers.clients if self._input else ledger.first_use_s, timeout_s):

@@ -112,7 +112,7 @@ class FixtureCluster(LocalCluster):
 
 
 class UnattendedCluster(FixtureCluster):
-    """A cluster whose migration fails early when it waits for a broker that the test has stopped.
+    """A cluster whose migration fails early when it waits for a simulated broker that the test has stopped.
 
     It is for tests with no other thread and no fault rule, in which nothing could start the broker.
     """
