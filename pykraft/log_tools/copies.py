@@ -37,7 +37,7 @@ class Copy(msgspec.Struct, frozen=True):
     `partitions` are None if they cannot be determined from the copy.
 
     If the copy with the highest epoch lacks records that another copy shows to be committed, both are `diverged` and
-    have `conflict` set. The same goes for a copy with a different cluster id.
+    have `conflict` set. A copy with another cluster id than the most advanced copy is marked in the same way.
     """
 
     log: str

@@ -30,7 +30,10 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 PARTITIONS_MAX: Final = 100_000
 """The most partitions that are restored for one topic."""
 KEEP_ALL: Final = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
-"""The configs for a restored topic, whose original configs are lost. Broker defaults could delete its messages."""
+"""The configs for a restored topic, whose original configs are lost. Broker defaults could delete its messages.
+
+The topics in `_COMPACTED_TOPICS` get cleanup.policy=compact instead.
+"""
 _COMPACTED_TOPICS: Final = "__consumer_offsets", "__transaction_state"
 _KINDS: Final = bytes([TopicRecord.API_KEY]), bytes([RemoveTopicRecord.API_KEY])
 

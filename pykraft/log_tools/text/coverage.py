@@ -56,7 +56,8 @@ def gaps_in(start: int, records: Sequence[TextRecord]) -> list[range]:
 def fits_idle_time(records: Sequence[TextRecord], idle_offsets: Collection[int]) -> bool:
     """Return whether the gaps between records look as if only NoOpRecords were filtered out.
 
-    Batch header lines decide this if the text has any. Otherwise the gaps must match the usual interval of NoOpRecords.
+    If batch header lines have revealed `idle_offsets`, all gaps must lie within those. Otherwise the gaps must match
+    the usual interval of NoOpRecords.
     """
     gaps = [(before, after) for before, after in pairwise(records) if after.offset > before.offset + 1]
     if idle_offsets or not gaps:
