@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from pykraft.errors import root_causes
 from pykraft.faults.crash import Crashes, CrashRule
 from pykraft.faults.disk import DiskFaults, DiskRule
 from pykraft.faults.migration import MigrationHold
@@ -12,6 +13,7 @@ from pykraft.faults.requests import RequestFaults, RequestRule
 from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.faults.zookeeper import ZooKeeperFaults
 from pykraft.gate import Gate, Interceptor, KilledError
+from pykraft.log.errors import LogError
 
 
 class NodeRules:
@@ -69,10 +71,17 @@ class FaultGate(Gate):
 
 
 def ends_by_rule(error: BaseException, rules: Iterable[Rule[Any]]) -> bool:
-    """Return whether a controller ended on purpose: `error` is a simulated kill, or a rule has injected a disk
-    error.
+    """Return whether a controller has ended on purpose.
+
+    That is so if `error` is a simulated kill, or if it is a storage failure and a rule has injected a disk error.
     """
-    if isinstance(error, BaseExceptionGroup):
-        return any(ends_by_rule(each, rules) for each in error.exceptions)
-    fails = any(isinstance(rule, DiskRule) and rule.fault.error and rule.applied for rule in rules)
-    return isinstance(error, KilledError) or fails
+    errors = root_causes(error)
+    is_killed = any(isinstance(each, KilledError) for each in errors)
+    has_injected_error = any(isinstance(rule, DiskRule) and rule.fault.error and rule.applied for rule in rules)
+    return is_killed or (has_injected_error and any(map(_is_storage_failure, errors)))
+
+
+def _is_storage_failure(error: BaseException) -> bool:
+    """Return whether `error` is an error of the metadata log or of the operating system, or was raised from one."""
+    cause = error.__cause__
+    return isinstance(error, LogError | OSError) or (cause is not None and _is_storage_failure(cause))

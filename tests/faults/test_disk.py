@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -33,6 +34,22 @@ def test_a_controller_whose_log_cannot_be_written_ends_and_can_be_restarted(c: C
         c.read(lambda image: image.offset)
     c.restart()
     assert c.read(lambda image: image.offset) > 0
+
+
+@pytest.mark.integration
+def test_an_injected_disk_error_does_not_hide_a_later_crash_with_another_cause(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def crash(*_: object) -> None:
+        raise KeyError("not the disk")
+
+    with ExitStack() as stack:
+        c = stack.enter_context(pykraft.testing.controller(seed=1))
+        c.on_disk("append", error="ENOSPC")
+        c.wait_end()
+        c.restart()
+        monkeypatch.setattr("pykraft.server.writer.Writer._commit", crash)
+        c.wait_end()
+        with pytest.raises(ControllerError, match="not the disk"):
+            stack.close()
 
 
 @pytest.mark.integration
