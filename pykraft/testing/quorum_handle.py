@@ -21,6 +21,7 @@ from pykraft.faults.scope import AMONG_VOTERS
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
 from pykraft.log.meta_properties import read_meta_properties
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
@@ -40,6 +41,8 @@ QUICK: Final = {"controller_quorum_election_timeout_ms": 150, "controller_quorum
 """Election and fetch timeouts below Kafka's 1 s and 2 s, so that tests get a leader, and notice a dead one, sooner."""
 _SHARED: Final = frozenset({"_group", "_state", "broker_session_timeout_ms", "rules", "journal", "events", "migration"})
 """The attributes of `Handle` that a quorum of separately started controllers lacks."""
+_CUT_APIS: Final = (*sorted(AMONG_VOTERS), ApiKey.DESCRIBE_QUORUM, ApiKey.ADD_RAFT_VOTER, ApiKey.REMOVE_RAFT_VOTER)
+"""The APIs that a network partition cuts: all that one controller sends to another."""
 
 
 class Quorum(Handle):
@@ -138,9 +141,7 @@ class Quorum(Handle):
             raise FaultError(f"partition{sides}: give at least two sides, and each controller on one side at most")
         for one, other in permutations(members, 2):
             is_cut = partial(_is_sent_to, {each.address for each in other})
-            self._cuts += [
-                standing_rule(each.rules, api, when=is_cut, close=True) for each in one for api in sorted(AMONG_VOTERS)
-            ]
+            self._cuts += [standing_rule(each.rules, api, when=is_cut, close=True) for each in one for api in _CUT_APIS]
 
     def heal(self) -> None:
         """End all network partitions."""

@@ -60,6 +60,21 @@ def test_an_isolated_leader_is_replaced_and_catches_up_after_the_partition_heals
 
 
 @pytest.mark.integration
+def test_a_partition_cuts_describe_quorum_on_a_connection_that_is_already_open(kraft_quorum: Quorum) -> None:
+    q = kraft_quorum
+    leader = q.leader
+    follower = next(each for each in q.controllers.values() if each is not leader)
+
+    def received_after_asking() -> int:
+        follower._thread.call(lambda node: node.services.quorum.is_removed())  # It sends DescribeQuorum to the leader.
+        return len(leader.requests("DescribeQuorum"))
+
+    before = until(received_after_asking, "the leader has received a DescribeQuorum", deadline_s=60)
+    q.partition({follower.node_id})
+    assert received_after_asking() == before
+
+
+@pytest.mark.integration
 @pytest.mark.kraft_quorum(controllers=2)
 @pytest.mark.expiry
 def test_create_topic_fails_with_not_controller_if_the_quorum_has_lost_its_majority(kraft_quorum: Quorum) -> None:
