@@ -1,5 +1,7 @@
 """The faults of the fake ZooKeeper: each affects the intended request, with the documented outcome."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
@@ -206,3 +208,21 @@ async def test_a_restart_from_another_thread_wakes_a_task_that_waits_for_the_con
             await wait_all_tasks_blocked()
             await trio.to_thread.run_sync(server.start)
     assert port.session.status == (SessionState.CONNECTED, 1, 2)
+
+
+@pytest.mark.integration
+def test_sessions_can_end_while_another_thread_creates_znodes() -> None:
+    server = FakeZooKeeper()
+    for number in range(5_000):
+        server.create(f"/old/{number}")
+
+    def create_znodes() -> None:
+        for number in range(20_000):
+            server.create(f"/new/{number}")
+
+    with ThreadPoolExecutor(1) as other_thread:
+        creation = other_thread.submit(create_znodes)
+        while not creation.done():
+            server.connect().close()
+    creation.result()
+    assert len(server.get_children("/new")) == 20_000

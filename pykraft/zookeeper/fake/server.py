@@ -177,7 +177,7 @@ class FakeZooKeeper:
         if children would remain, and ZooKeeperError."""
         check_path(path)
         with self.lock:
-            below = [other for other in self.tree.nodes if recursive and other.startswith(f"{path}/")]
+            below = [other for other in self.tree.nodes.copy() if recursive and other.startswith(f"{path}/")]
             self._edit(path, [Delete(deleted, ANY_VERSION) for deleted in sorted([path, *below], reverse=True)])
 
     def _edit(self, path: str, ops: Sequence[Op]) -> None:

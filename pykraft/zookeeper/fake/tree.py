@@ -115,7 +115,8 @@ class Tree:
         if not session_id:
             return
         self.zxid += 1
-        for path in [path for path, node in self.nodes.items() if node.ephemeral_owner == session_id]:
+        nodes = self.nodes.copy()  # A session ends without the server's lock, so another thread may be writing.
+        for path in [path for path, node in nodes.items() if node.ephemeral_owner == session_id]:
             self._unlink(path)
 
     def _apply(self, op: Op, session_id: int, identities: Identities, undo: list[Callable[[], None]]) -> OpResult:
