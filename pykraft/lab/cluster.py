@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Self, TypeVar
 
+from pykraft.common.address import HostPort
 from pykraft.lab import jars, releases, tools
 from pykraft.lab.configs import ZK_AUTHORIZER, NodeConfigs, properties_text
 from pykraft.lab.configs import Config as Config
@@ -90,7 +91,7 @@ class Lab:
         """Start the ZooKeeper server that ships with Kafka `version`. `extra` overrides settings in zoo.cfg."""
         name = "zookeeper"
         directory, port = self._place(name)
-        secure_port = free_port() if self.security is not None and self.security.protocol.has_tls else None
+        secure_port = self._secure_port(name)
         config = self._configs.zookeeper(directory / "data", port, secure_port)
         (directory / "zoo.cfg").write_text(properties_text({**config, **(extra or {})}))
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
@@ -274,6 +275,13 @@ class Lab:
             return None
         old = self.nodes.get(name)
         return free_port() if old is None else old.sasl_port
+
+    def _secure_port(self, name: str) -> int | None:
+        """Return ZooKeeper's TLS port, or None without TLS. It stays the same, since brokers are configured with it."""
+        if self.security is None or not self.security.protocol.has_tls:
+            return None
+        old = self.nodes.get(name)
+        return HostPort.parse(old.connect).port if isinstance(old, ZooKeeperNode) else free_port()
 
     def _format_once(
         self, node: Node, config: Config, cluster_id: str, version: str | None, release: str | None

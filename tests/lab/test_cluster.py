@@ -64,3 +64,12 @@ def test_a_cluster_id_may_begin_with_a_dash(tmp_path: Path) -> None:
         started = lab.kraft_controller(1, cluster_id), lab.pykraft(2, cluster_id=cluster_id)
         for node in started:
             assert f"cluster.id={cluster_id}\n" in (node.folder / "data" / "meta.properties").read_text()
+
+
+def test_zookeeper_keeps_its_tls_port_when_the_lab_starts_it_again(tmp_path: Path, monkeypatch) -> None:
+    """The brokers' `zookeeper.connect` has that port."""
+    monkeypatch.setattr(Lab, "_jvm", lambda *_: Process("zookeeper", ["true"], tmp_path))
+    with Lab(tmp_path, security="ssl") as lab:
+        first, second = lab.zookeeper(wait=False), lab.zookeeper(wait=False)
+    assert first.connect != first.address
+    assert second.connect == first.connect
