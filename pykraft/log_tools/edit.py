@@ -19,7 +19,7 @@ from pykraft.common.spelling import nearest
 from pykraft.common.user_files import read_bytes
 from pykraft.config.properties import Properties
 from pykraft.image.snapshot import UnwritableMetadataError, snapshot_records
-from pykraft.log.batch import Batch, ControlRecordType, encode_batches, encode_control_batch
+from pykraft.log.batch import Batch, ControlRecordType, encode_batches, encode_control_batch, read_header
 from pykraft.log.checkpoint import (
     BOOTSTRAP_NAME,
     CheckpointWriter,
@@ -353,10 +353,10 @@ class _Copy:
             if logged.path != source:
                 source = logged.path
                 path = self._directory / segment_name(editor.end_offset or log.start_offset)
-            base = editor.end_offset
             with open(path, "ab", opener=open_private) as file:
                 for made in editor.batch(logged.batch):
-                    epochs.assign(logged.batch.header.leader_epoch, base)
+                    header = read_header(made)
+                    epochs.assign(header.leader_epoch, header.base_offset)
                     file.write(made)
         epochs.write(self._directory)
 

@@ -14,7 +14,7 @@ from pykraft.log.batch import ControlRecordType, encode_control_batch
 from pykraft.log.checkpoint import BOOTSTRAP_NAME, CheckpointWriter, checkpoint_name
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptLogError
-from pykraft.log.segment import iter_file
+from pykraft.log.segment import iter_file, segment_name
 from pykraft.log_tools.difference import differences
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.log_tools.image_json import image_to_json
@@ -51,6 +51,15 @@ def test_log_edit_without_edits_copies_the_files_of_each_kafka_release_byte_for_
     for source in recorded(release):
         edit(StoredLog.at(source), tmp_path / source.name, Edits())
         assert (tmp_path / source.name).read_bytes() == source.read_bytes()
+
+
+def test_the_first_leader_epoch_of_a_copy_begins_at_the_log_start_offset(tmp_path: Path) -> None:
+    directory = tmp_path / "recorded/__cluster_metadata-0"
+    directory.mkdir(parents=True)
+    no_ops = [(NoOpRecord(), 0)] * 2
+    (directory / segment_name(40)).write_bytes(batches(no_ops, 40, epoch=3) + batches(no_ops, 42, epoch=5))
+    edit(StoredLog.at(directory.parent), tmp_path / "copy", Edits())
+    assert (tmp_path / "copy/__cluster_metadata-0/leader-epoch-checkpoint").read_text() == "0\n2\n3 40\n5 42\n"
 
 
 def test_dropped_records_are_replaced_by_no_op_records(tmp_path: Path) -> None:
