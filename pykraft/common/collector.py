@@ -23,7 +23,7 @@ _frozen_blocks = 0
 
 
 def own_process() -> None:
-    """Declare that this process is the `pykraft` command, rather than a user's program that imports pykraft."""
+    """Declare that this process is the `pykraft` command or its web UI, rather than a user's program."""
     global _owns_process
     _owns_process = True
 
@@ -39,13 +39,15 @@ def freeze_survivors(phase: str, info: dict[str, int]) -> None:
         blocks = sys.getallocatedblocks()
         _frozen_blocks = min(_frozen_blocks, blocks)
         if blocks - _frozen_blocks >= FROZEN_OBJECTS_MIN:
-            _freeze()
+            freeze()
 
 
-def _freeze() -> None:
+def freeze() -> None:
+    """Exempt all existing objects from garbage collection, unless this process is a user's program."""
     global _frozen_blocks
-    gc.freeze()
-    _frozen_blocks = sys.getallocatedblocks()
+    if _owns_process:
+        gc.freeze()
+        _frozen_blocks = sys.getallocatedblocks()
 
 
 @contextmanager
@@ -62,7 +64,7 @@ def paused() -> Iterator[None]:
     gc.disable()
     try:
         yield
-        if _owns_process and gc.get_count()[0] >= FROZEN_OBJECTS_MIN:
-            _freeze()
+        if gc.get_count()[0] >= FROZEN_OBJECTS_MIN:
+            freeze()
     finally:
         gc.enable()

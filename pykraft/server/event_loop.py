@@ -36,10 +36,13 @@ def favour_event_loop() -> None:
 
 @contextmanager
 def importing() -> Iterator[None]:
-    """Keep the garbage collector from scanning the modules that the block imports, now and later."""
+    """Keep the garbage collector from scanning the modules that the block imports.
+
+    In the `pykraft` command's process, later collections skip them too.
+    """
     gc.disable()
     try:
         yield
     finally:
-        gc.freeze()
+        collector.freeze()
         gc.enable()

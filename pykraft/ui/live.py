@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+from pykraft.common import collector
 from pykraft.journal.request import Request
 from pykraft.server.event_loop import favour_event_loop
 from pykraft.transport import BlockingConnection, FrameError
@@ -114,6 +115,7 @@ class LivePages:
 def main(requests: int, looks: int, *sockets: int) -> None:
     """Run the UI process. The arguments are the file descriptors of its two pipes and its listening sockets."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # It ends with the controller.
+    collector.own_process()
     favour_event_loop()
     trio.run(_serve, Connection(requests), Connection(looks), sockets)
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import gc
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
-from pykraft.common import real_time
+from pykraft.common import collector, real_time
 from pykraft.journal.file import JournalError
 from pykraft.log.errors import LogError
 from pykraft.log_tools.formatting import clock
@@ -119,7 +118,7 @@ class Reading:
     def _publish(self, on_more: Callable[[], None], *, is_done: bool) -> None:
         if is_done and not self.is_done:
             # Exempt the data from garbage collection: scanning 100 000 partitions would delay a view by 0.1 s.
-            gc.freeze()
+            collector.freeze()
         self.is_done = is_done
         self.version += 1
         on_more()

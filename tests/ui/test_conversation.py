@@ -6,6 +6,7 @@ import base64
 import re
 import tracemalloc
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 
@@ -151,3 +152,11 @@ def test_a_controllers_fetches_and_votes_share_one_timeline_lane():
         exchange("Vote", 1, {"voter_id": 3}, client_id="raft-client-1", is_incoming=False),
     ]
     assert re.findall(r'class="label" title="([^"]*)"', shown(requests)) == ["controller 3"]
+
+
+@pytest.mark.parametrize("is_own_process", [True, False])
+def test_a_page_that_has_read_its_file_calls_gc_freeze_only_in_a_process_of_pykraft(monkeypatch, is_own_process):
+    monkeypatch.setattr("pykraft.common.collector._owns_process", is_own_process)
+    with patch("gc.freeze") as freeze:
+        Reading("journal").run([], lambda: None)
+    assert freeze.called == is_own_process
