@@ -69,7 +69,7 @@ def zookeeper(options: argparse.Namespace) -> AbstractAsyncContextManager[ZooKee
 
 
 def image_options(parser: argparse.ArgumentParser, *, data: bool = True) -> None:
-    """Add --bootstrap-controller and --data, one of which is required."""
+    """Add --command-config, --bootstrap-controller and, with `data`, the alternative --data. A source is required."""
     group = parser.add_mutually_exclusive_group(required=True) if data else parser
     group.add_argument(
         "--bootstrap-controller",
