@@ -94,7 +94,7 @@ class Process:
 
     @property
     def returncode(self) -> int | None:
-        """The exit code, -N for signal N, or None while the process is running."""
+        """The exit code, or -N for signal N. None if the process is running, was never started or was released."""
         return None if self._process is None else self._process.poll()
 
     def send_signal(self, number: signal.Signals) -> None:
