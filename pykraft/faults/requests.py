@@ -304,7 +304,7 @@ def standing_rule(rules: Rules, api: ApiKey, **options: Any) -> RequestRule:
 
 
 def error_named(name: object) -> ErrorCode:
-    """Return the ErrorCode for a name; an ErrorCode is returned unchanged. Raises FaultError with the closest name."""
+    """Return the ErrorCode for a name or an ErrorCode. Raises FaultError for NONE or an unknown name."""
     if isinstance(name, ErrorCode) and name:
         return name
     known = [each for each in ErrorCode.__members__ if each != "NONE"]

@@ -153,9 +153,9 @@ def zookeeper_rule(
 
     `op` is one of `OPS`, and `error` is ZooKeeper's name of an error. `ConnectionLoss` and `SessionExpired` break the
     connection before the request is sent or, with `applied`, after ZooKeeper has applied it. Any other error fails the
-    first matching operation, or the middle one with `op="multi"`; a failed transaction changes nothing. With `stale`, a
-    read returns its previous result, as from a lagging server. `options` are as in `Frequency`. Raises FaultError for
-    unknown or contradictory options.
+    first matching operation that can have this error, or the middle one with `op="multi"`; a failed transaction changes
+    nothing. With `stale`, a read returns its previous result, as from a lagging server. `options` are as in
+    `Frequency`. Raises FaultError for unknown or contradictory options.
     """
     match = ZooKeeperMatch(op, path)
     if error is not None and error not in ERRORS:
