@@ -16,7 +16,8 @@ def are_timing_out(requests: Sequence[Request], now_ms: int) -> bool:
     """Return whether a broker's latest requests are timing out. `requests` are consecutive, oldest first.
 
     A timeout is ignored if a later response came in time, or if the broker has since stopped sending requests. In both
-    cases, the real cause may be that the replayed records have crashed the broker.
+    cases, the real cause may be that the replayed records have crashed the broker. A broker whose last request was a
+    Fetch or FetchSnapshot that a fault rule dropped does not count as having stopped.
     """
     if not requests:
         return False
