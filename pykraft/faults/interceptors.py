@@ -66,7 +66,7 @@ class FaultGate(Gate):
 
     @property
     def wants_disk(self) -> bool:
-        """Return whether a rule needs to see disk operations. The journal does not record them."""
+        """Whether disk operations must pass the gate, for a rule or after a kill. The journal does not record them."""
         return self._crashes.is_dead or any(isinstance(rule, DiskRule | CrashRule) for rule in self._rules)
 
 
