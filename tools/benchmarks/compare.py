@@ -53,7 +53,7 @@ class Figure:
 
     @property
     def ratio(self) -> float:
-        """pykraft's median divided by the baseline's; NaN unless both were measured."""
+        """pykraft's median divided by the baseline's; NaN if either was not measured or the baseline's is 0."""
         baseline = self.median(self.baseline)
         return self.median("pykraft") / baseline if baseline else float("nan")
 

@@ -220,7 +220,7 @@ class LargeCluster:
         return [(float(taken_ms), task) for taken_ms, task in (line.split(maxsplit=1) for line in lines)]
 
     def wait_quiet(self) -> None:
-        """Wait until the controllers are nearly idle, and record their peak memory."""
+        """Wait until the controllers are nearly idle or QUIET_WAIT_S_MAX has passed, and record their peak memory."""
         deadline_s = time.monotonic() + QUIET_WAIT_S_MAX
         while time.monotonic() < deadline_s:
             begun = self.now()
