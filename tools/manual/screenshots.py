@@ -1,4 +1,4 @@
-"""Takes the screenshots for docs/ui.md, using data recorded from real clusters.
+"""Takes the screenshots for docs/ui.md, using data recorded from real clusters and a simulated migration.
 
 Run it as `python -m tools.manual.screenshots`.
 """
