@@ -52,7 +52,7 @@ def tier_of(item: pytest.Item) -> str:
 
 @cache
 def tier_of_file(path: Path) -> str | None:
-    """Return the tier that all tests of a file get from its directory, or None."""
+    """Return the tier that all tests of a file get from its path, or None."""
     directories = path.relative_to(Path(__file__).parent).parts[:-1]
     is_frozen = path.parent.name == "frozen"  # Users' tests have none of our marks.
     by_directory = next((tier for tier in ("kafka", "oracle") if tier in directories), None)
