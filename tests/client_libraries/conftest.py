@@ -1,6 +1,7 @@
 """Runs each case on pykraft's cluster, and with PYKRAFT_PROFILE=nightly also on Apache Kafka.
 
-`-k on_pykraft` and `-k on_kafka` select one of them. Cases share a cluster, unless they have the mark `faults`.
+`-k on_pykraft` and `-k on_kafka` select one of them. Cases with the same settings share a cluster. On pykraft, a case
+with the mark `faults` gets its own.
 """
 
 import gc
