@@ -187,7 +187,7 @@ def _remove_renamed(directory):
 def damage_visibly(draw, directory):
     """Damage a replica in a detectable way that neither Kafka nor a crash could cause.
 
-    Return the kind of damage, or None if the replica has no suitable segment.
+    Return the kind of damage, or None if no segment is suitable or a compaction or deletion is unfinished.
     """
     *closed, _ = sorted(directory.glob("*.log"))
     is_clean = (directory.parent / ".kafka_cleanshutdown").exists()
