@@ -160,7 +160,8 @@ def _unregistered(operator):
 def _lacks_migration_mode(operator):
     """Return whether a broker needs a restart in migration mode.
 
-    That includes one that must register again because the controllers' disks were erased.
+    That includes one that must register again because the controllers' disks were erased. Return False while
+    ZooKeeper's cluster id differs from the controllers'.
     """
     return not _is_other_cluster(operator) and bool(
         operator.brokers_in("zookeeper", "kraft") or _unregistered(operator)

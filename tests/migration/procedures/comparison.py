@@ -1,8 +1,8 @@
 """Compares the outcomes of a migration procedure under pykraft and under Kafka's controllers, step by step.
 
-With `like_kafka` they must be equal, apart from REPLAYED_LOG. Without it, one of pykraft's safety checks (a guard) may
-make the runs diverge. pykraft must then report the guard, the outcomes must differ as `GUARDS` says, and the comparison
-ends there.
+With `like_kafka` they must be equal, apart from `Difference.REPLAYED_LOG`. Without it, the other documented differences
+are tolerated too, and one of pykraft's safety checks (a guard) may make the runs diverge. pykraft must then report the
+guard, the outcomes must differ as `GUARDS` says, and the comparison ends there.
 """
 
 from copy import deepcopy

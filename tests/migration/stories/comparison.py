@@ -26,7 +26,7 @@ class Verdict:
 def compare(recording, outcomes, *, like_kafka):
     """Compare pykraft's outcomes with Kafka's recording and return a `Verdict`.
 
-    With `like_kafka`, the only tolerated difference is the order that WRITE_ORDER describes.
+    With `like_kafka`, the only tolerated difference is the order that `Difference.WRITE_ORDER` describes.
     """
     verdict, explanations = Verdict(), Explanations()
     for step, pair in enumerate(zip(recording["outcomes"], outcomes, strict=True)):
