@@ -363,7 +363,10 @@ class Story:
                 await self._bring_back(voter)
 
     async def _leave_behind(self):
-        """Kill or isolate a voter until the leader's log start offset is beyond that voter's log end."""
+        """Kill or isolate a voter until the leader's log start offset is beyond that voter's log end.
+
+        A quorum of two voters is only healed, since it needs both voters to commit.
+        """
         await self._heal()
         await self._require_commit()
         behind = self._victim()
@@ -427,7 +430,7 @@ class Story:
     # The migration
 
     async def _migrate(self):
-        """Run a migration, deposing two leaders in mid-copy, and check that the image has exactly
+        """Run a migration, deposing up to two leaders in mid-copy, and check that the image has exactly
         ZooKeeper's topics.
         """
         await self._heal()
