@@ -17,7 +17,10 @@ GUESSED_S = {
     "conformance": 300,
     "suite": 60,
 }
-"""The assumed duration of a test that has never run, by tier. The key order also breaks ties between jobs."""
+"""The assumed duration of a test that has never run, by tier. Tests that share a cluster count as 0 instead.
+
+The key order also breaks ties between jobs.
+"""
 TIERS = tuple(GUESSED_S)
 
 

@@ -77,7 +77,7 @@ def _unreported(job, found, code, command, begun_s):
 
 
 def _last_runs(job, found, history, seed, commit_id, begun_s):
-    """Return the new `LastRun` of each test of a job.
+    """Return the new `LastRun` of each test of a job that has ended or was interrupted.
 
     An interrupted test keeps its previous outcome. Its timestamp and expected duration are updated, so it moves to the
     back of the queue and runs again only when enough time is left.
