@@ -168,7 +168,7 @@ class Side:
             self._waiting.popitem()[1].close()
 
     def settle(self):
-        """Wait until the broker has applied all metadata changes. Kafka can expose a partly applied change."""
+        """On Kafka, wait until the broker has applied all metadata changes, as it can expose a partly applied one."""
         if not self.is_kafka:
             return
         entity, wanted = {"entity_type": "client-id", "entity_name": MARKER}, None
