@@ -153,7 +153,7 @@ def topics() -> Case:
 
 
 def forwarded_cases(round_name: str) -> Iterator[Case]:
-    """Yield a request of every API that a broker forwards, from every principal."""
+    """Yield a request of every API that a broker forwards, except DeleteTopics, from every principal."""
     for principal in PRINCIPALS:
         for name, request, version in (*_topic_requests(), *_cluster_requests(), *_token_requests(principal)):
             yield Case(f"{round_name}, {principal}: {name} v{version}", request, version, principal)

@@ -39,7 +39,7 @@ message where Kafka's is empty or the code is UNKNOWN_SERVER_ERROR.
 def comparable(value: Any, left_out: AbstractSet[str] = LEFT_OUT) -> Any:
     """Return a JSON value without the fields that may differ, and with its lists of objects sorted.
 
-    Lists of plain values keep their order, which matters for replicas.
+    Lists of plain values keep their order, which matters for replicas. So do lists of objects with only an error code.
     """
     if isinstance(value, dict):
         return {key: comparable(part, left_out) for key, part in value.items() if key not in left_out}
@@ -68,7 +68,7 @@ def error_texts(value: Any) -> list[tuple[int, str | None]]:
 def text_difference(theirs: Any, ours: Any) -> str | None:
     """Describe the first pykraft error message that does not start with Kafka's message, or return None.
 
-    The two responses must be equal apart from their messages.
+    The exceptions that OWN_TEXTS describes are skipped. The two responses must be equal apart from their messages.
     """
     for (code, kafkas), (_, own) in zip(error_texts(theirs), error_texts(ours), strict=True):
         if code == ErrorCode.NONE or kafkas == "" or (kafkas is None and code == ErrorCode.UNKNOWN_SERVER_ERROR):

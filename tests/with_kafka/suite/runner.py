@@ -76,8 +76,8 @@ class Outcome:
 async def run_classes(setup: Setup, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
     """Run Java test classes, or single tests given as `CLASS#METHOD(PARAMETER TYPES)`, in one JVM.
 
-    Failed tests are retried once in a new JVM, as in Kafka's build, because some of them race with the brokers. Reports
-    and logs go to `folder`. No process is left running afterwards.
+    If at most REPEATED_MAX test methods fail, they are retried once in a new JVM, as in Kafka's build, because some of
+    them race with the brokers. Reports and logs go to `folder`. No process is left running afterwards.
     """
     outcomes = await _run_once(setup, names, folder)
     methods = sorted({method for outcome in outcomes.values() for method in outcome.methods})

@@ -40,7 +40,7 @@ def install(source, names, progress):
 
 
 def run(name, controller, progress):
-    """Run a system test with "pykraft" or "Kafka" as its controller. The hosts' files are kept only if it fails."""
+    """Run a system test with "pykraft" or "Kafka" as its controller. The workers' files are kept only if it fails."""
     directory = _directory(name, controller)
     shutil.rmtree(directory, ignore_errors=True)
     progress(f"{name}\n  with {controller}'s controller; logs in {directory}")

@@ -79,7 +79,10 @@ class Identities:
         return self._design.mistake if is_affected else None
 
     def _name(self, host, listener):
-        """Return the user name that a host has at a listener. At ZooKeeper all nodes share one, as its ACLs require."""
+        """Return the user name that a host has at a listener.
+
+        At ZooKeeper all nodes share one, as its ACLs require. A misconfigured host may have OTHER_NAME instead.
+        """
         if self._mistake(host, listener) in ("missing-right", "wrong-login"):
             return OTHER_NAME
         return "kafka" if listener == ZOOKEEPER else host
