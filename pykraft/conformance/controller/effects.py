@@ -80,7 +80,8 @@ class Effects:
     def missing(self, log: MetadataLog, *, has_read_log: bool) -> str | None:
         """Describe the first acknowledged change that `log` lacks, or return None.
 
-        `has_read_log` says whether the failed case itself has read the log.
+        A fenced broker that still leads a partition is reported too. The result is None if the log's snapshot has one
+        of the changes. `has_read_log` says whether the failed case itself has read the log.
         """
         recorded = {effect_of(record.message) for record in log.records}
         # A snapshot has only the outcome of the changes before it.

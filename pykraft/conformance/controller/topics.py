@@ -89,7 +89,7 @@ async def expect_rejected(controller: Controller, code: object, topics: Mapping[
     """Check that CreateTopics with ValidateOnly rejects each of `topics` with `code`. The keys label the topics.
 
     In the richer set-up (`controller.is_varied`), each version is tested with one request that has all the topics and
-    two valid ones, so names must be distinct. Topics with this run's name prefix are then also sent without
+    two valid ones, so names must be distinct. That set-up also sends the topics with this run's name prefix without
     ValidateOnly.
     """
 

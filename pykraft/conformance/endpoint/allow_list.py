@@ -1,4 +1,4 @@
-"""Decides which requests may be sent to the cluster under test. Every connection checks each request here first."""
+"""Decides which requests may be sent to the cluster under test. All but the SASL requests are checked here first."""
 
 from __future__ import annotations
 

@@ -143,7 +143,10 @@ class View:
         return "" if value is None else value
 
     def _is_compared(self, entry: ApiStruct) -> bool:
-        """Return whether to compare a list entry. Skips unset configs, and internal topics in DescribeTransactions."""
+        """Return whether to compare a list entry.
+
+        Skips configs that are unset or not in CONFIGS, and internal topics in DescribeTransactions.
+        """
         if hasattr(entry, "read_only"):
             is_set = entry.config_source == TOPIC_CONFIG_SOURCE if self.version else not entry.is_default
             return is_set and entry.name in dict(CONFIGS)

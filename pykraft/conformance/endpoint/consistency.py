@@ -86,7 +86,10 @@ class Consistency:
                     yield FieldDifference("replica_nodes", wanted, partition.replica_nodes, topic.name)
 
     def _new_producer(self, request: ApiMessage, response: ApiMessage) -> Iterator[FieldDifference]:
-        """Check that InitProducerId assigns an unused id. With a shared id, batches would be dropped as duplicates."""
+        """Check that InitProducerId or EndTxn assigns no id that another producer has.
+
+        With a shared id, batches would be dropped as duplicates.
+        """
         if response.producer_id in self._producers and response.producer_id != request.producer_id:
             owner, _ = self._producers[response.producer_id]
             if owner is None or owner != request.transactional_id:
@@ -107,7 +110,7 @@ class Consistency:
 
 
 def _repeated_entry(response: Outcome, version: int) -> str | None:
-    """Describe a duplicate entry in any list of a response, or return None.
+    """Describe a duplicate entry in a response's lists of structs, other than NodeEndpoints, or return None.
 
     Responses that were merged from all brokers are not checked.
     """

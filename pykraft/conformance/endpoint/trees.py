@@ -21,7 +21,10 @@ class FieldDifference(NamedTuple):
 
 
 def merged(entries: Iterable[FieldValues]) -> list[FieldValues]:
-    """Merge list entries of the same topic, and drop duplicates and topics without partitions."""
+    """Merge list entries of the same topic, and drop duplicates and topics without partitions.
+
+    An entry with an `error_code` field, or whose partitions are plain indexes, is only dropped if it is a duplicate.
+    """
     found: dict[str, FieldValues] = {}
     for entry in entries:
         inner = next((each for each in ("partitions", "partition_responses") if each in entry), None)

@@ -161,7 +161,10 @@ class ZkBroker(Broker):
 
 @asynccontextmanager
 async def _chroot(zookeeper: ZooKeeper, name: str) -> AsyncIterator[tuple[ZooKeeperPort, ZooKeeper]]:
-    """Yield a connection to a new chroot, and the address for other clients. Raises ZooKeeperError."""
+    """Yield a connection to a new chroot, and the address for other clients. Raises ZooKeeperError.
+
+    A FakeZooKeeper is used as it is, without a chroot.
+    """
     if isinstance(zookeeper, FakeZooKeeper):
         async with connected(zookeeper) as port:
             yield port, zookeeper

@@ -22,7 +22,8 @@ def is_configured_to_migrate(controller: Controller) -> bool:
 async def require_unused(controller: Controller) -> None:
     """Raise SkippedError if the controller or its ZooKeeper already has a cluster's data.
 
-    Changes nothing. Also raises ZooKeeperError.
+    A controller with migration switched off is rejected only if it has migrated before. Changes nothing. Also raises
+    ZooKeeperError.
     """
     if (obstacle := await _obstacle(controller)) is not None:
         raise SkippedError(f"{obstacle}: {_REMEDY}", cause=f"{obstacle}: {_REMEDY}")

@@ -44,7 +44,10 @@ HOSTS: Final = 3
 """How many of the five brokers host the topics. The fourth broker has a single replica, and the fifth none."""
 HEARTBEAT_INTERVAL_S: Final = 0.2
 STEP_TIMEOUT_FACTOR: Final = 4
-"""The timeout of each wait in a migration step, as a multiple of the response timeout."""
+"""The longest wait in a migration step, as a multiple of the response timeout.
+
+`MigrationRun.poll` waits only one response timeout in a step below level MUST, or after a required step has failed.
+"""
 QUIET_PERIODS: Final = 5
 POLL_S: Final = 0.02
 SENT_TO_BROKERS: Final = ("UpdateMetadata", "LeaderAndIsr", "StopReplica")

@@ -41,7 +41,7 @@ TOPICS: Final[Mapping[str, Sequence[Mapping[str, str]]]] = {
 }
 """Maps each generated topic to the alternative configs that it may be created with.
 
-`plain` is the only topic whose stored batches keep the size with which they were produced.
+Only in `plain` are batches sure to keep their size: the other topics may compact or recompress them.
 """
 CONFIGS: Final = (("delete.retention.ms", "5"), ("cleanup.policy", "compact"), ("max.message.bytes", "4000"))
 WRONG_CONFIGS: Final = (("delete.retention.ms", "soon"), ("unknown", "1"), ("cleanup.policy", "shred"))
