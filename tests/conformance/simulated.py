@@ -31,8 +31,9 @@ from tests.conformance.simulated_zk import ZkModeApis, zookeeper_session
 class SimulatedProcess:
     """Runs a simulated broker in `nursery` in place of the process under test.
 
-    A new broker object is created for each cluster and reused across restarts. The broker tolerates response delays of
-    twice `quiet_s`. With `zookeeper` it runs in ZooKeeper mode, and the mutant also applies to incoming requests.
+    A restart reuses the broker object, unless the cluster id or the log directories have changed. The broker tolerates
+    response delays of twice `quiet_s`. With `zookeeper` it runs in ZooKeeper mode, and the mutant also applies to
+    incoming requests.
     """
 
     sees_end = True
