@@ -52,6 +52,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.fetch_response import PartitionData
+from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import random_uuid
 
 GROUP: Final = Group[Controller]("C-FET", "Fetch of the metadata log", runs=in_rounds)
@@ -379,12 +380,16 @@ async def few_bytes(controller: Controller) -> None:
 )
 async def inside_a_batch(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
-    await controller.topic(brokers, brokers, brokers)
+    name = await controller.topic(brokers, brokers, brokers)
     await controller.log.read()
-    batches = [each for each in controller.log.batches if each.record_count > 1]
+    log = controller.log
+    in_snapshot = (each.message for each in log.records if log.snapshot and each.offset < log.snapshot.end_offset)
+    batches = [each for each in log.batches if each.record_count > 1]
+    if not batches and any(isinstance(each, TopicRecord) and each.name == name for each in in_snapshot):
+        raise SkippedError("the new topic is only in a snapshot")
     require(batches, "batches of a topic with three partitions", "a batch with several records", "none")
     batch = batches[-1]
-    request = fetch_request(controller.log.leader_epoch, batch.base_offset + 1, batch.leader_epoch)
+    request = fetch_request(log.leader_epoch, batch.base_offset + 1, batch.leader_epoch)
     found = first_batch(await fetch(controller, request))
     require(found == batch, "first batch's", batch, found)
 

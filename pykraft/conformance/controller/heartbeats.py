@@ -370,12 +370,14 @@ async def cordoned(controller: Controller) -> None:
 )
 async def nothing_new(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
-    before = await controller.registration(broker)
+    before, snapshot = await controller.registration(broker), controller.log.snapshot
     for _ in range(REPEATED):
         expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
     new_records = [each.message for each in await controller.log.read() if _is_about(each.message, broker.id)]
-    require(not new_records, "records about the broker", "no records", [type(each).__name__ for each in new_records])
     after = await controller.registration(broker)
+    if controller.log.snapshot != snapshot:
+        raise SkippedError("a snapshot has replaced the records from the time of the heartbeats")
+    require(not new_records, "records about the broker", "no records", [type(each).__name__ for each in new_records])
     require(after == before, "registered broker's", before, after)
 
 

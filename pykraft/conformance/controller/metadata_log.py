@@ -81,7 +81,7 @@ def _decoded(value: bytes) -> tuple[Message, int]:
 class MetadataLog:
     """Fetches a controller's metadata log, and keeps the committed records and the resulting metadata image.
 
-    `snapshot` is set if reading began with a snapshot; each of its records is given the snapshot's last offset.
+    `snapshot` is the last snapshot that was loaded, if any; each of its records is given the snapshot's last offset.
     `batches` are the batches after it, and `control_batches` the control batches among them. For each kind of deviation
     from what Kafka writes, `irregularities` describes the first occurrence, and `counts` has the total.
     """
@@ -103,7 +103,10 @@ class MetadataLog:
         self.end_offset, self._last_epoch = start
 
     async def read(self) -> Sequence[Record]:
-        """Read up to the high watermark, and return the new records. Raises FailedError, SkippedError."""
+        """Read up to the high watermark, and return the new records. Raises FailedError, SkippedError.
+
+        If the controller responds with a snapshot, all records of the snapshot count as new.
+        """
         try:
             async with self._reading:
                 return await self._read()
@@ -119,6 +122,7 @@ class MetadataLog:
             try:
                 if partition.snapshot_id.epoch >= 0:
                     await self.load(partition.snapshot_id)
+                    known = 0
                 else:
                     self._append(partition)
             except (CorruptBatchError, ProtocolError) as error:
@@ -176,7 +180,7 @@ class MetadataLog:
         self.counts[kind] += 1
 
     async def load(self, snapshot: SnapshotId) -> None:
-        """Replace the records and the image with those of a snapshot. Raises FailedError."""
+        """Replace the records and the image with those of a snapshot, and drop the batches. Raises FailedError."""
         data = await self.read_snapshot(snapshot)
         try:
             batches = [each for each in read_batches(data, self._note) if not each.header.is_control]
@@ -184,6 +188,7 @@ class MetadataLog:
         except (CorruptBatchError, ProtocolError) as error:
             raise FailedError("records that can be decoded", str(error), "snapshot") from error
         self.image, self.records, self.snapshot = MetadataImage(), [], snapshot
+        self.batches, self.control_batches = [], []
         for each in decoded:
             self._apply(Record(snapshot.end_offset - 1, snapshot.epoch, *each))
         self.end_offset, self._last_epoch = snapshot.end_offset, snapshot.epoch
