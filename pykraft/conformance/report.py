@@ -96,10 +96,7 @@ class Result(msgspec.Struct):
     checked_s: float | None = None
     """The time of the last frame before the check failed. Later frames belong to the clean-up."""
     wire_is_cut: bool | msgspec.UnsetType = msgspec.UNSET
-    """True if the traffic in `wire` was truncated because a long case passed or was skipped.
-
-    The endpoint suite truncates traffic without setting this field.
-    """
+    """True if the traffic in `wire` was truncated because a long case passed, was skipped or tested an endpoint."""
     sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
     """The shortest sequence of requests that shows a difference of an endpoint."""
     seen: str | msgspec.UnsetType = msgspec.UNSET
@@ -269,6 +266,13 @@ def differences(result: Result) -> list[Comparison]:
 def outcome(result: Result) -> str:
     """Return one line with a case's failed comparisons or, if it has none, with the reason for its verdict."""
     return " ".join(("; ".join(map(str, differences(result))) or reason(result)).split())
+
+
+def with_wire(result: Result, sent: Iterable[Sent], bytes_max: float) -> Result:
+    """Return a copy of a result with up to `bytes_max` bytes of this traffic, and `wire_is_cut` if there is more."""
+    sent = list(sent)
+    is_cut = sum(len(each.data) for each in sent) > bytes_max
+    return msgspec.structs.replace(result, wire=exchanges(sent, bytes_max), wire_is_cut=is_cut or msgspec.UNSET)
 
 
 def exchanges(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exchange]:

@@ -28,7 +28,7 @@ from pykraft.conformance.case import (
     decisive,
 )
 from pykraft.conformance.known import KnownFailures
-from pykraft.conformance.report import Result, Verdict, applicable, exchanges, outcome, result
+from pykraft.conformance.report import Result, Verdict, applicable, outcome, result, with_wire
 from pykraft.conformance.rows import plain
 from pykraft.conformance.wire import Sent
 from pykraft.controller.releases import Release
@@ -345,10 +345,8 @@ async def _run(case: Case[T], target: T) -> Result:
     except Exception as error:
         verdict, fields = _verdict_of_error(decisive(error))
     seconds = round(trio.current_time() - begun_s, 3)
-    wire = exchanges(traffic, PASSED_BYTES_MAX if verdict in (Verdict.PASS, Verdict.SKIP) else math.inf)
-    if verdict in (Verdict.PASS, Verdict.SKIP) and sum(len(sent.data) for sent in traffic) > PASSED_BYTES_MAX:
-        fields["wire_is_cut"] = True
-    return result(case, verdict, seconds=seconds, wire=wire, checked_s=checked_s, **fields)
+    bytes_max = PASSED_BYTES_MAX if verdict in (Verdict.PASS, Verdict.SKIP) else math.inf
+    return with_wire(result(case, verdict, seconds=seconds, checked_s=checked_s, **fields), traffic, bytes_max)
 
 
 def _last_time_s(traffic: Iterable[Sent]) -> float:

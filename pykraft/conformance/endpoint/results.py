@@ -30,7 +30,7 @@ from pykraft.conformance.endpoint.messages import FieldValue
 from pykraft.conformance.endpoint.search import Tally
 from pykraft.conformance.endpoint.trial import FailedError, Tried
 from pykraft.conformance.endpoint.wording import Wording, version_ranges
-from pykraft.conformance.report import CONNECT, Ability, Coverage, Result, Verdict, exchanges
+from pykraft.conformance.report import CONNECT, Ability, Coverage, Result, Verdict, with_wire
 from pykraft.conformance.runner import PASSED_BYTES_MAX, UNREACHABLE
 from pykraft.controller.releases import RELEASES
 from pykraft.protocol.api import ApiKey, api_name
@@ -105,7 +105,7 @@ class Results:
             result.sequence = list(tried.sequence)
             stopped = [*case.stops, *((client, CONNECT) for client in failure.locked_out)]
             result.stops = _by_ability(stopped if failure.level is Level.MUST else ())
-            result.wire = exchanges(tried.traffic, PASSED_BYTES_MAX)
+            result = with_wire(result, tried.traffic, PASSED_BYTES_MAX)
         elif tried.problem is not None:
             result = self._result(case.id, Level.MUST, title, Verdict.SKIP, reason=str(tried.problem))
         else:
@@ -243,7 +243,7 @@ class Results:
         if clients := self._clients(id_):
             seen.append(f"in requests like those of {clients} with default settings")
         row = wording.row()
-        return self._result(
+        result = self._result(
             id_,
             level,
             title,
@@ -256,8 +256,8 @@ class Results:
             sequence=list(wording.sequence()),
             seen="; ".join(seen),
             stops=self._stops(id_),
-            wire=exchanges(evidence.traffic, PASSED_BYTES_MAX),
         )
+        return with_wire(result, evidence.traffic, PASSED_BYTES_MAX)
 
 
 def _by_ability(stopped: Iterable[tuple[str, str]]) -> dict[str, list[str]]:

@@ -6,7 +6,10 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
+from pykraft.broker.storage.record_batch import stamped
 from pykraft.cli.main import main
+from pykraft.conformance.endpoint import results
+from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.conformance.endpoint.search import Search
 from pykraft.conformance.runner import UNREACHABLE
 from pykraft.lab.configs import properties_text
@@ -41,6 +44,22 @@ def test_a_failure_is_reported_with_a_rerun_command_and_can_be_saved_as_a_known_
         assert main([*rerun, "--rewrite-known"]) == 0
         assert f"{case.id}  # {case.title}" in known.read_text()
         assert main(rerun) == 0
+
+
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_a_cause_has_wire_is_cut_only_if_its_frames_exceed_the_limit(tmp_path, monkeypatch, is_cut):
+    if is_cut:
+        monkeypatch.setattr(results, "PASSED_BYTES_MAX", 100)
+    with mutated(error(K.METADATA, E.UNKNOWN_TOPIC_OR_PARTITION, E.NONE)) as address:
+        _, report = run(tmp_path, address, *QUICK, "--case", "E-TOP")
+    assert [bool(each.wire_is_cut) for each in report.cases if each.rows] == [is_cut]
+
+
+def test_a_failed_fixed_case_with_a_large_record_has_wire_is_cut(tmp_path):
+    small = stamped(batch_of(record(0, b"v"), 1, 0), 0, 0)
+    with mutated(writes(K.FETCH, "records", lambda data: small if len(data or b"") > 1 << 19 else data)) as address:
+        _, report = run(tmp_path, address, *QUICK, "--case", "E-NET-00006")
+    assert [(each.id, each.verdict, each.wire_is_cut) for each in report.cases] == [("E-NET-00006", "fail", True)]
 
 
 def test_a_target_that_omits_an_error_for_an_unknown_topic_gets_a_warning(tmp_path):
