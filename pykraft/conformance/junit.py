@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from itertools import groupby
 from typing import Final
 from xml.etree import ElementTree as ET
 
@@ -19,8 +18,8 @@ def junit_xml(report: Report) -> bytes:
     """Return a `testsuite` for each group with a `testcase` for each case. Warnings and notes go to `system-out`."""
     root = ET.Element("testsuites", {"name": f"pykraft conformance {report.target.kind}", **_totals(report.cases)})
     causes = {id_: cause.title for cause in reversed(report.causes) if len(cause.cases) > 1 for id_ in cause.cases}
-    for group, results in groupby(report.cases, key=lambda each: each.group):
-        group_results = list(results)
+    for group in dict.fromkeys(each.group for each in report.cases):  # An endpoint's cases are sorted by urgency.
+        group_results = [each for each in report.cases if each.group == group]
         suite = ET.SubElement(root, "testsuite", {"name": f"{group} {report.groups[group]}", **_totals(group_results)})
         for result in group_results:
             case = ET.SubElement(

@@ -15,6 +15,7 @@ import trio
 from pykraft.common.formats import FormatVersionError
 from pykraft.common.user_files import UserFileError
 from pykraft.conformance.case import FailedError, Group, Level
+from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.pages import write_pages
 from pykraft.conformance.report import load
@@ -132,6 +133,17 @@ async def test_junit_xml_marks_failed_and_skipped_cases_and_puts_warnings_in_sys
     assert suite[1][0].get("message") == DIFFERENCE
     assert "BrokerHeartbeatResponse.errorCode  0 NONE    41 NOT_CONTROLLER\n" in str(suite[1][0].text)
     assert "→ 5 bytes 0000000178" in str(suite[1][0].text), "the frames"
+
+
+async def test_junit_xml_has_one_suite_for_a_group_whose_cases_are_not_adjacent(tmp_path):
+    report = load(await report_to(tmp_path))
+    report.groups = {"C-OTH": "another group", **report.groups}
+    report.cases[1].group = "C-OTH"
+    suites = ET.fromstring(junit_xml(report))
+    assert [(each.get("name"), len(each), each.get("tests"), each.get("failures")) for each in suites] == [
+        ("C-MUP made up <for tests>", 6, "6", "0"),
+        ("C-OTH another group", 1, "1", "1"),
+    ]
 
 
 async def test_the_matrix_has_one_column_for_each_report(tmp_path: Path) -> None:
