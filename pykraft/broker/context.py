@@ -173,7 +173,7 @@ class ClientContext:
     async def forward(self, request: Message | None = None) -> Any:
         """Return the controller's response to the client's request, or to `request` on the client's behalf.
 
-        A request of another API is sent in its highest version. Raises ApiError.
+        A request of another API is sent in its highest version. Raises ApiError, NoResponseError.
         """
         forwarder, frame, key, version = self.services.forwarder, self.frame, self.api_key, self.api_version
         if request is not None:

@@ -51,7 +51,10 @@ class BrokerServer:
     def serve_clients(
         self, properties: Mapping[str, str] | None, gate: Gate | None, stored_bytes_max: int | None
     ) -> ClientService:
-        """Add the component that serves clients, unless the broker has it, and return it. Raises ConfigError."""
+        """Add the component that serves clients, unless the broker has it, and return it.
+
+        Raises ConfigError, or SimulatedBrokerError if `properties` are given when the component already exists.
+        """
         if self.clients is None:
             parts = self.channel, self.lifecycle, self._fetcher, self._listener
             self.clients = ClientService(self.state, *parts, properties or {})

@@ -30,7 +30,8 @@ _BEFORE_READING: Final = (
 )
 """The partition errors that Kafka detects in a Fetch before it reads the log.
 
-They do not make a consumer's Fetch return early, and the affected partitions come last in the response.
+They make a consumer's Fetch return early only if none of its partitions can be read. The affected partitions come last
+in the response.
 """
 _NO_ERROR: Final = ErrorCode.NONE
 
