@@ -18,7 +18,7 @@ class LinkError(PykraftError, ValueError):
 
 
 class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The URL query parameters that all pages of the web UI share.
+    """The URL query parameters that the cluster page and the requests page share.
 
     `at` is the selected log offset or request, or None for the latest. `step` is an alternative to `at`: a position of
     the timeline slider. `page` chooses between the cluster page and the requests page.
