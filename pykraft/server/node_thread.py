@@ -51,5 +51,5 @@ class _Sockets(trio.abc.SocketFactory):
 
 
 def keep_sockets_from_children() -> None:
-    """Keep all sockets that the current event loop opens from now on out of forked children."""
+    """Make forked child processes release every socket that the current event loop opens after this call."""
     trio.socket.set_custom_socket_factory(_Sockets())
