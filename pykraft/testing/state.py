@@ -1,4 +1,4 @@
-"""The rules, requests and events behind a test's handle, which survive restarts of its controllers."""
+"""The state of a test's `Controller` or `Quorum` that survives restarts: fault rules, recorded requests and events."""
 
 from __future__ import annotations
 
