@@ -159,7 +159,7 @@ class AgentsCluster(PlannedCluster):
 
 
 class AgentsExecutor(Executor):
-    """Records each change in ZooKeeper, where the node's agent finds and applies it."""
+    """Changes a node by writing a request to ZooKeeper, which the agent on that node's host reads and applies."""
 
     _cluster: AgentsCluster
 

@@ -124,7 +124,8 @@ async def controllers_release(
 ) -> Release | None:
     """Return the oldest release among the controllers that respond, from the highest metadata.version of each.
 
-    Returns None if there is no `image` yet, or its metadata.version is 3.9 or later.
+    Later releases count as 3.9. Returns None if no controller responds, if there is no `image` yet, or if its
+    metadata.version is 3.9 or later.
     """
     if image is None or not has_metadata(image) or image.metadata_version >= MetadataVersion.IBP_3_9_IV0:
         return None
