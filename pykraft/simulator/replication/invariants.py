@@ -85,7 +85,10 @@ class PartitionInvariants:
         self._checked_to[replica] = min(self._checked_to.get(replica, 0), replica.log.end_offset)
 
     def check_end(self, logs: Mapping[int, SimulatedLog], leader: int) -> None:
-        """Check at the end of a run that all replicas have the same log and that no acknowledged record is lost."""
+        """Check at the end of a run that all replicas have the same log.
+
+        Unless `may_lose` is set, also check that no acknowledged record is lost.
+        """
         start_offset = max(each.start_offset for each in logs.values())
         expected = list(logs[leader].batches(start_offset, logs[leader].end_offset))
         for broker_id, log in logs.items():
