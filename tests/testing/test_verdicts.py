@@ -57,7 +57,7 @@ def test_the_simulated_brokers_fixture_uses_the_only_running_controller(simulate
             simulated_brokers(1)
 
 
-def test_the_mark_of_an_unused_fixture_fails_the_test(tmp_path):
+def test_a_test_fails_if_its_pytest_mark_configures_a_fixture_that_it_does_not_use(tmp_path):
     (tmp_path / "test_it.py").write_text(
         """
 import pytest

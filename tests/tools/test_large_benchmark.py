@@ -54,7 +54,7 @@ def test_the_benchmark_counts_a_broker_as_up_to_date_only_once_it_has_received_e
         ("failover until all brokers have metadata", 130, False),
     ],
 )
-def test_the_scaling_check_allows_failover_cost_but_not_copy_cost_to_grow_with_the_broker_count(row, times, is_good):
+def test_the_scaling_check_limits_cpu_growth_per_broker_for_a_failover_and_in_total_for_the_copy(row, times, is_good):
     tenth, whole = map(large.Results, large_tree.SIZES.values())
     for results, cost in (tenth, 1), (whole, times):
         results.processor[row] = Figure(row, "ms", values={"pykraft": [cost]})
