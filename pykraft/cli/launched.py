@@ -32,6 +32,7 @@ from pykraft.cli import controller
 from pykraft.cli.common import UsageError, run, set_up_logging
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
+from pykraft.common import collector
 from pykraft.config.properties import LATIN_1, Properties
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.log_lines import kafka_logger
@@ -131,4 +132,5 @@ async def _log_gauges(read: Callable[[], Mapping[str, Mapping[str, object]]]) ->
 
 
 if __name__ == "__main__":
+    collector.own_process()
     sys.exit(run("controller", partial(_run, sys.argv[1], sys.argv[2:])))

@@ -1,6 +1,6 @@
 """Shortens garbage collection pauses by freezing long-lived objects with `gc.freeze`.
 
-This happens only in pykraft's own commands. In a user's process nothing is frozen, since its cycles would leak.
+This happens only in pykraft's own processes. In a user's process nothing is frozen, since its cycles would leak.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _frozen_blocks = 0
 
 
 def own_process() -> None:
-    """Declare that this process is the `pykraft` command or its web UI, rather than a user's program."""
+    """Declare that this process runs only pykraft, as its command, launcher and web UI do, and no user's program."""
     global _owns_process
     _owns_process = True
 
@@ -54,7 +54,7 @@ def freeze() -> None:
 def paused() -> Iterator[None]:
     """Disable garbage collection during a block that creates long-lived objects and no garbage.
 
-    In the `pykraft` command's process, call `gc.freeze` afterwards if the block has created many objects.
+    In pykraft's own process, call `gc.freeze` afterwards if the block has created many objects.
     """
     if not gc.isenabled():
         yield

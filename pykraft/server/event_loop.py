@@ -38,7 +38,7 @@ def favour_event_loop() -> None:
 def importing() -> Iterator[None]:
     """Keep the garbage collector from scanning the modules that the block imports.
 
-    In the `pykraft` command's process, later collections skip them too.
+    In pykraft's own process, later collections skip them too.
     """
     gc.disable()
     try:
