@@ -7,7 +7,7 @@ from typing import Any
 
 from pykraft.errors import root_causes
 from pykraft.faults.crash import Crashes, CrashRule
-from pykraft.faults.disk import DiskFaults, DiskRule
+from pykraft.faults.disk import ERRORS, DiskFaults, DiskRule
 from pykraft.faults.migration import MigrationHold
 from pykraft.faults.requests import RequestFaults, RequestRule
 from pykraft.faults.rule import Rule, Rules, RulesInForce
@@ -82,6 +82,7 @@ def ends_by_rule(error: BaseException, rules: Iterable[Rule[Any]]) -> bool:
 
 
 def _is_storage_failure(error: BaseException) -> bool:
-    """Return whether `error` is an error of the metadata log or of the operating system, or was raised from one."""
-    cause = error.__cause__
-    return isinstance(error, LogError | OSError) or (cause is not None and _is_storage_failure(cause))
+    """Return whether `error` is an error of the metadata log or of a disk, or was raised from one."""
+    if isinstance(error, LogError) or (isinstance(error, OSError) and error.errno in ERRORS.values()):
+        return True
+    return error.__cause__ is not None and _is_storage_failure(error.__cause__)
