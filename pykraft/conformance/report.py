@@ -96,7 +96,7 @@ class Result(msgspec.Struct):
     checked_s: float | None = None
     """The time of the last frame before the check failed. Later frames belong to the clean-up."""
     wire_is_cut: bool | msgspec.UnsetType = msgspec.UNSET
-    """True if the traffic in `wire` was truncated because a long case passed, was skipped or tested an endpoint."""
+    """True if `wire` has only the first 64 KiB of the case's traffic."""
     sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
     """The shortest sequence of requests that shows a difference of an endpoint."""
     seen: str | msgspec.UnsetType = msgspec.UNSET

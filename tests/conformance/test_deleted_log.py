@@ -3,6 +3,7 @@
 import pytest
 
 import pykraft.testing
+from pykraft.conformance.controller import fetches, quorum_requests
 from pykraft.conformance.controller.log_contents import leader_changes
 from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, MetadataLog
 from pykraft.conformance.controller.target import Controller, Settings
@@ -64,7 +65,6 @@ async def test_a_snapshot_in_mid_run_replaces_the_batches_and_all_its_records_ar
     [
         ("C-REG-17", Verdict.PASS),
         ("C-LOG-07", Verdict.PASS),
-        ("C-HB-14", Verdict.SKIP),
         ("C-FET-11", Verdict.SKIP),
     ],
 )
@@ -72,6 +72,39 @@ def test_a_case_passes_or_is_skipped_if_a_snapshot_replaces_its_records(node, mo
     delete_unread_records(node, monkeypatch)
     (case,) = (each for each in CASES if each.id == case_id)
     result = run_case([node], RELEASE, case)
+    assert result.verdict is verdict, result.rows
+
+
+def test_the_case_of_idle_heartbeats_is_skipped_if_a_snapshot_replaces_the_records_of_that_time(node, monkeypatch):
+    read = MetadataLog.read
+
+    async def read_after_next_snapshot(log):
+        """Wait for a periodic NoOpRecord and its snapshot, since the heartbeats write no record."""
+        await async_until(lambda: latest_snapshot(node).end_offset > log.end_offset, deadline_s=30)
+        return await read(log)
+
+    delete_unread_records(node, monkeypatch)
+    monkeypatch.setattr(MetadataLog, "read", read_after_next_snapshot)
+    (case,) = (each for each in CASES if each.id == "C-HB-14")
+    result = run_case([node], RELEASE, case)
+    assert (result.verdict, "snapshot" in result.reason) == (Verdict.SKIP, True)
+
+
+@pytest.mark.parametrize("case_id", ["C-FET-02", "C-FET-10", "C-FET-11"])
+@pytest.mark.parametrize(("log_start_offset", "verdict"), [(2**40, Verdict.SKIP), (0, Verdict.FAIL)])
+def test_a_snapshot_id_in_place_of_records_fails_a_fetch_case_only_if_the_log_still_has_them(
+    monkeypatch, case_id, log_start_offset, verdict
+):
+    async def fetch_with_snapshot_id(*arguments):
+        partition = await quorum_requests.fetch(*arguments)
+        partition.snapshot_id, partition.records = SnapshotId(2**40, 1), b""
+        partition.log_start_offset = log_start_offset
+        return partition
+
+    monkeypatch.setattr(fetches, "fetch", fetch_with_snapshot_id)
+    (case,) = (each for each in CASES if each.id == case_id)
+    with pykraft.testing.controller(release=str(RELEASE)) as node:
+        result = run_case([node], RELEASE, case)
     assert result.verdict is verdict, result.rows
 
 

@@ -88,6 +88,17 @@ async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
     return request
 
 
+async def _fetch_records(
+    controller: Controller, request: FetchRequestData, version: int | None = None
+) -> PartitionData:
+    """Send a Fetch for records that the log had a moment ago. Raises SkippedError if a snapshot has replaced them."""
+    partition = await fetch(controller, request, version)
+    deleted_before = min(partition.log_start_offset, partition.snapshot_id.end_offset)
+    if partition.snapshot_id.epoch >= 0 and request.topics[0].partitions[0].fetch_offset < deleted_before:
+        raise SkippedError("a snapshot has replaced the records to fetch")
+    return partition
+
+
 @GROUP.case(
     "C-FET-01",
     Level.MUST,
@@ -160,9 +171,11 @@ async def each_version(controller: Controller) -> None:
         batches_by_version = {}
         for version in controller.each_version(ApiKey.FETCH, FIRST_VERSION):
             set_replica(request, version, controller.observer_id if controller.is_varied else -1)
-            partition = await fetch(controller, request, version)
             if request is recent:
+                partition = await _fetch_records(controller, request, version)
                 first_batch(partition)
+            else:
+                partition = await fetch(controller, request, version)
             headers = [batch.header for batch in _batches(partition)]
             batches_by_version[version] = {
                 header.base_offset: header for header in headers if header.next_offset <= quorum.high_watermark
@@ -356,7 +369,7 @@ async def few_bytes(controller: Controller) -> None:
             requests.append(request)
     for request, version in product(requests, controller.tried_versions(ApiKey.FETCH)):
         set_replica(request, version, controller.observer_id if controller.is_varied else -1)
-        size = first_batch(await fetch(controller, request, version)).size
+        size = first_batch(await _fetch_records(controller, request, version)).size
         for limits in (
             (1, 0),
             (1, FETCH_BYTES),
@@ -366,7 +379,7 @@ async def few_bytes(controller: Controller) -> None:
             (FETCH_BYTES, FETCH_BYTES),
         ):
             request.max_bytes, request.topics[0].partitions[0].partition_max_bytes = limits
-            first_batch(await fetch(controller, request, version))
+            first_batch(await _fetch_records(controller, request, version))
 
 
 @GROUP.case(
@@ -390,7 +403,7 @@ async def inside_a_batch(controller: Controller) -> None:
     require(batches, "batches of a topic with three partitions", "a batch with several records", "none")
     batch = batches[-1]
     request = fetch_request(log.leader_epoch, batch.base_offset + 1, batch.leader_epoch)
-    found = first_batch(await fetch(controller, request))
+    found = first_batch(await _fetch_records(controller, request))
     require(found == batch, "first batch's", batch, found)
 
 
@@ -630,7 +643,8 @@ async def diverging_epoch(controller: Controller) -> None:
         if response.snapshot_id.epoch >= 0 or end.epoch == 0:
             continue
         require(0 < end.epoch <= earlier, f"{PARTITION}.divergingEpoch.epoch", f"1 to {earlier}", end.epoch)
-        following = first_batch(await fetch(controller, fetch_from(controller, epoch, end.end_offset, end.epoch)))
+        at_next_epoch = fetch_from(controller, epoch, end.end_offset, end.epoch)
+        following = first_batch(await _fetch_records(controller, at_next_epoch))
         is_next = following.base_offset == end.end_offset and following.leader_epoch > earlier
         require(is_next, "first batch", f"a batch of a later epoch at offset {end.end_offset}", _batch(following))
         for offset in end.end_offset + 1, log_end_offset:
