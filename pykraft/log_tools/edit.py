@@ -2,7 +2,7 @@
 
 A dropped record is replaced by a NoOpRecord, so that all offsets stay. If the log is renumbered, the record is removed
 and later offsets move down. Broker epochs move with them, since they are the offsets of registrations. A snapshot
-includes the effects of dropped records, so it is rebuilt from the edited log.
+includes the effects of dropped records, so it is rebuilt from the edited log where that is possible.
 """
 
 from __future__ import annotations
@@ -83,19 +83,18 @@ class Edits:
         Raises ValueError for an invalid entry in `drop`.
         """
         known = {type_name(name) for name in RECORDS.values()}
-        types: set[str] = set()
-        ranges: list[range] = []
         for entry in self.drop:
-            match = _ENTRY.fullmatch(entry)
-            if match is not None:
-                ranges.append(range(int(match[1]), int(match[2] or match[1]) + 1))
-            elif entry in known:
-                types.add(entry)
-            else:
+            if entry not in known and not _ENTRY.fullmatch(entry):
                 raise ValueError(
                     f"{entry!r} is neither a record type{_hint(entry, known)} nor an offset or a range such as 12-40"
                 )
+        types, ranges = known.intersection(self.drop), self.dropped_offsets()
         return lambda offset, kind: kind in types or any(offset in each for each in ranges)
+
+    def dropped_offsets(self) -> list[range]:
+        """Return the offsets and ranges of offsets in `drop`."""
+        matches = filter(None, map(_ENTRY.fullmatch, self.drop))
+        return [range(int(match[1]), int(match[2] or match[1]) + 1) for match in matches]
 
 
 @dataclass(slots=True)
@@ -335,14 +334,27 @@ class _Copy:
     def write(self, progress: Progress | None) -> Editor:
         self._directory.mkdir(parents=True)
         self._segments(progress)
+        base_offset = self._base_offset()
         for checkpoint in self._log.checkpoints:
-            # The empty snapshot from formatting and the one at the log start cannot be rebuilt from segments.
-            if self._edits.drop and checkpoint.end.offset > self._log.start_offset:
+            if self._edits.drop and checkpoint.end.offset > base_offset:
                 self._rebuild_snapshot(checkpoint)
             else:
                 self._rewrite(checkpoint)
         self._copy_state_files()
         return self._editor
+
+    def _base_offset(self) -> int:
+        """Return the offset after which snapshots must be rebuilt if records are dropped.
+
+        A log that begins after offset 0 needs its oldest snapshot, which cannot be rebuilt from the segments. That
+        snapshot is therefore edited directly, unless it includes a record that is dropped by its offset.
+        """
+        start = self._log.start_offset
+        if start == 0 or not self._edits.drop:
+            return start
+        end = min((each.end.offset for each in self._log.checkpoints if each.end.offset >= start), default=start)
+        includes_dropped = any(start < each.stop and each.start < end for each in self._edits.dropped_offsets())
+        return start if includes_dropped else end
 
     def _segments(self, progress: Progress | None) -> None:
         log, editor = self._log, self._editor

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.log.batch import ControlRecordType, encode_control_batch
+from pykraft.log.batch import ControlRecordType, encode_control_batch, read_header
 from pykraft.log.checkpoint import BOOTSTRAP_NAME, CheckpointWriter, checkpoint_name
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptLogError
@@ -196,6 +196,35 @@ def test_a_checkpoint_that_is_inconsistent_with_the_edited_log_is_not_copied(tmp
     source = StoredLog.at(directory_of("3.9.1", tmp_path))
     report = edit(source, tmp_path / "copy", Edits(drop=("TOPIC_RECORD",)))
     assert [text.partition(":")[0] for text in report.left_out] == [source.checkpoints[0].path.name]
+    assert not StoredLog.at(tmp_path / "copy").checkpoints
+
+
+def log_without_first_batch(folder: Path) -> StoredLog:
+    """Build a log whose first segment begins after offset 0 and before the end of its oldest snapshot."""
+    source = StoredLog.at(directory_of("3.9.1", folder, tail=3))
+    (segment,) = source.segments
+    data = segment.read_bytes()
+    first = read_header(data)
+    segment.unlink()
+    segment.with_name(segment_name(first.next_offset)).write_bytes(data[first.size :])
+    return StoredLog.at(source.root)
+
+
+def test_dropping_a_record_type_keeps_the_snapshot_that_covers_the_log_start(tmp_path: Path) -> None:
+    source = log_without_first_batch(tmp_path)
+    assert source.image().configs
+    report = edit(source, tmp_path / "copy", Edits(drop=("CONFIG_RECORD", str(source.image().offset))))
+    copy = StoredLog.at(tmp_path / "copy")
+    assert (report.left_out, list(Verifier(copy).findings())) == ([], [])
+    assert not copy.image().configs
+    assert copy.image().topics_by_name.keys() == source.image().topics_by_name.keys()
+
+
+def test_the_oldest_snapshot_is_not_copied_if_it_includes_a_record_that_is_dropped_by_offset(tmp_path: Path) -> None:
+    source = log_without_first_batch(tmp_path)
+    (snapshot,) = source.checkpoints
+    report = edit(source, tmp_path / "copy", Edits(drop=(str(snapshot.end.offset - 1),)))
+    assert [text.partition(":")[0] for text in report.left_out] == [snapshot.path.name]
     assert not StoredLog.at(tmp_path / "copy").checkpoints
 
 
