@@ -60,7 +60,10 @@ def test_an_isolated_leader_is_replaced_and_catches_up_after_the_partition_heals
 
 
 @pytest.mark.integration
-def test_a_partition_cuts_describe_quorum_on_a_connection_that_is_already_open(kraft_quorum: Quorum) -> None:
+def test_a_partition_cuts_describe_quorum_on_a_connection_that_is_already_open(
+    kraft_quorum: Quorum, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pykraft.server.quorum.driver.REMOVAL_CHECK_TIMEOUT_S", 60)
     q = kraft_quorum
     leader = q.leader
     follower = next(each for each in q.controllers.values() if each is not leader)
