@@ -135,7 +135,7 @@ class FastForward:
         return None
 
     def flush(self) -> None:
-        """Bring the counts and the delta of the image up to date."""
+        """Update the image's partition counts and delta for the partitions that have changed since the last flush."""
         for topic, before in self._before.values():
             states = {number: topic.partitions[number] for number in before}
             topic.partitions.update(before)
