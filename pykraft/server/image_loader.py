@@ -92,10 +92,10 @@ class ImageLoader:
         return current
 
     async def reload(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
-        """Load and return a new image. Unless `delta_from` is given, also reload the `ImageListener` subscribers.
+        """Load and return a new image. Unless `delta_from` is given, also call `load` on each `ImageListener`.
 
-        Reloaded subscribers do not see the records of an open transaction, because they would not be notified if it is
-        aborted. With `delta_from`, the subscribers instead get the changes after that offset later, as a delta.
+        If a transaction is open, the listeners get the image from before it, since they would not be told of an abort.
+        With `delta_from`, they instead get the changes after that offset later, as a delta.
         """
         image = stable = await self.load(end_offset, delta_from)
         if delta_from is None:

@@ -1,7 +1,7 @@
-"""Decides when and in which thread the writer runs each read and operation, so that none delays the others for long.
+"""Queues the metadata reads and write operations that `Writer` runs, so that none delays the others for long.
 
-`Scheduling` names the choices. An operation that changes much also splits itself into time slices
-(pykraft.controller.time_slices); queued work runs between the slices.
+`Scheduling` lists when and in which thread they can run. An operation with many changes also splits itself into time
+slices (pykraft.controller.time_slices); queued work runs between the slices.
 """
 
 from __future__ import annotations
