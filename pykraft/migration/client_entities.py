@@ -203,7 +203,10 @@ def image_properties(image: MetadataImage) -> dict[str, dict[str, str]]:
 def properties_of(
     image: MetadataImage, entities: Iterable[QuotaEntity], users: Iterable[str]
 ) -> dict[str, dict[str, str]]:
-    """Return the ZooKeeper config of each given quota entity and user, by znode path. It is empty if none is left."""
+    """Return the ZooKeeper config of the given quota entities and users, by znode path.
+
+    An entity without quotas or SCRAM credentials gets an empty config. One that ZooKeeper cannot store is omitted.
+    """
     result: dict[str, dict[str, str]] = {}
     for entity in [*entities, *(((USER, user),) for user in users)]:
         path = entity_path(entity)
