@@ -51,7 +51,7 @@ class SecurityError(PykraftError):
 
 
 class HandshakeError(ConnectionError):
-    """A TLS or SASL handshake has failed; the message says why and what to do."""
+    """A TLS or SASL handshake has failed. The message says why, and in some cases what to do."""
 
 
 class HandshakeAbandonedError(HandshakeError):
