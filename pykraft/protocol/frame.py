@@ -25,7 +25,7 @@ The only request header that starts with such bytes is that of Produce (API key 
 
 Buffer = bytes | bytearray | memoryview
 RequestHead = tuple[RequestHeaderData, int, int]
-"""The header of a request, its version, and the position of the body."""
+"""A request's header, the header version, and the position of the body."""
 H = TypeVar("H", RequestHeaderData, ResponseHeaderData)
 
 
