@@ -136,7 +136,7 @@ class LocalNodes(ABC):
 
 
 def read_config(path: Path) -> KafkaConfig:
-    """Return the settings in a server.properties. Raises ConfigError."""
+    """Return the settings in a server.properties. Raises ConfigError, OSError."""
     return parse(path.read_text(LATIN_1))
 
 
