@@ -143,7 +143,9 @@ def test_a_fetch_from_a_diverged_follower_does_not_advance_the_high_watermark():
         (1, Fetcher(12, 0, 6), 5, "NOT_LEADER_OR_FOLLOWER"),
     ],
 )
-def test_a_replica_accepts_a_fetch_depending_on_its_sender_version_and_leader_epoch(broker_id, fetcher, epoch, error):
+def test_the_fetch_error_depends_on_who_fetches_and_on_the_request_version_and_leader_epoch(
+    broker_id, fetcher, epoch, error
+):
     [result] = Client(Broker(broker_id), fetcher).fetch({0: 0}, current_leader_epoch=epoch)
     assert error_name(result.error_code) == error
 

@@ -24,7 +24,9 @@ def producers():
 
 
 @pytest.mark.parametrize("read_first", [VALID, LATER, EARLIER])
-def test_the_suite_accepts_producer_ids_from_any_single_block_if_the_allocated_blocks_overlap(producers, read_first):
+def test_the_suite_passes_a_broker_that_uses_producer_ids_from_only_one_of_the_overlapping_blocks(
+    producers, read_first
+):
     producers._add([*read_first])
     assert producers.ids == [*read_first]
 

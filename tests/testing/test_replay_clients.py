@@ -29,7 +29,7 @@ def partitions_of(r):
 
 
 @pytest.mark.integration
-def test_an_admin_client_sees_each_replay_steps_partitions_and_only_the_replays_address(kraft_replay):
+def test_after_each_replay_step_an_admin_client_sees_the_current_partitions_and_only_the_replay_address(kraft_replay):
     r = kraft_replay(EXAMPLE_LOG, isolate=False)
     admin = AdminClient({"bootstrap.servers": r.bootstrap_servers})
     error = admin.create_topics([NewTopic("new", 1, 1)])["new"].exception(60)

@@ -47,7 +47,7 @@ def test_the_oldest_requests_are_evicted_and_links_stay_valid(monkeypatch: pytes
 
 
 @pytest.mark.integration
-def test_the_request_pages_memory_use_stays_near_its_limit_with_many_small_requests(
+def test_many_small_requests_do_not_push_the_request_page_far_over_its_memory_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The request page's memory limit must count per-request overhead, since heartbeats accumulate for days."""
