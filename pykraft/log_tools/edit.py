@@ -2,7 +2,10 @@
 
 A dropped record is replaced by a NoOpRecord, so that all offsets stay. If the log is renumbered, the record is removed
 and later offsets move down. Broker epochs move with them, since they are the offsets of registrations. A snapshot
-includes the effects of dropped records, so it is rebuilt from the edited log where that is possible.
+includes the effects of dropped records, so it is rebuilt from the edited log.
+
+If the log begins after offset 0, its oldest snapshot cannot be rebuilt, and the dropped record types are removed from
+that snapshot instead. If that would leave the effect of a dropped record, the copy gets no snapshot.
 """
 
 from __future__ import annotations
@@ -50,6 +53,12 @@ NODE_ID_LISTS: Final = frozenset(
 )
 FENCING_RECORDS: Final = frozenset({"FenceBrokerRecord", "UnfenceBrokerRecord"})
 """The record types whose fields `id` and `epoch` refer to a broker. In other records, `id` is an ACL's id."""
+_SNAPSHOT_TYPES: Final = frozenset({
+    "ACCESS_CONTROL_ENTRY_RECORD", "CLIENT_QUOTA_RECORD", "CONFIG_RECORD", "DELEGATION_TOKEN_RECORD",
+    "FEATURE_LEVEL_RECORD", "PARTITION_RECORD", "PRODUCER_IDS_RECORD", "REGISTER_BROKER_RECORD",
+    "REGISTER_CONTROLLER_RECORD", "TOPIC_RECORD", "USER_SCRAM_CREDENTIAL_RECORD", "ZK_MIGRATION_STATE_RECORD",
+})  # fmt: skip
+"""The record types that snapshots consist of. Changes and removals appear in a snapshot only through their effects."""
 BROKER_RESOURCES: Final = frozenset({4, 8})
 """The ConfigRecord resource types whose name is a node id."""
 
@@ -83,18 +92,19 @@ class Edits:
         Raises ValueError for an invalid entry in `drop`.
         """
         known = {type_name(name) for name in RECORDS.values()}
+        types: set[str] = set()
+        ranges: list[range] = []
         for entry in self.drop:
-            if entry not in known and not _ENTRY.fullmatch(entry):
+            match = _ENTRY.fullmatch(entry)
+            if match is not None:
+                ranges.append(range(int(match[1]), int(match[2] or match[1]) + 1))
+            elif entry in known:
+                types.add(entry)
+            else:
                 raise ValueError(
                     f"{entry!r} is neither a record type{_hint(entry, known)} nor an offset or a range such as 12-40"
                 )
-        types, ranges = known.intersection(self.drop), self.dropped_offsets()
         return lambda offset, kind: kind in types or any(offset in each for each in ranges)
-
-    def dropped_offsets(self) -> list[range]:
-        """Return the offsets and ranges of offsets in `drop`."""
-        matches = filter(None, map(_ENTRY.fullmatch, self.drop))
-        return [range(int(match[1]), int(match[2] or match[1]) + 1) for match in matches]
 
 
 @dataclass(slots=True)
@@ -116,6 +126,8 @@ class Editor:
     def __init__(self, edits: Edits, names: Names | None = None) -> None:
         self.report = EditReport()
         self.names = names if names is not None else Names()
+        self.first_lasting_drop: int | None = None
+        """The first offset of a dropped record whose effect stays in a snapshot, even without the dropped types."""
         self._edits = edits
         self._drops = edits.drops()
         self._offset: int | None = None
@@ -161,8 +173,11 @@ class Editor:
             self.report.records += 1
             # A record that is dropped by its offset need not be readable.
             record = None if self._drops(offset, "") or value is SKIPPED else _decoded(value, offset)
-            if record is None or self._drops(offset, type_name(type(record.message).__name__)):
+            kind = "" if record is None else type_name(type(record.message).__name__)
+            if record is None or self._drops(offset, kind):
                 self.report.dropped += 1
+                if self.first_lasting_drop is None and kind not in _SNAPSHOT_TYPES and kind != "NO_OP_RECORD":
+                    self.first_lasting_drop = offset
                 if self._edits.renumber:
                     self._new_offsets[offset] = self._offset
                     continue
@@ -334,27 +349,26 @@ class _Copy:
     def write(self, progress: Progress | None) -> Editor:
         self._directory.mkdir(parents=True)
         self._segments(progress)
-        base_offset = self._base_offset()
-        for checkpoint in self._log.checkpoints:
-            if self._edits.drop and checkpoint.end.offset > base_offset:
-                self._rebuild_snapshot(checkpoint)
-            else:
-                self._rewrite(checkpoint)
+        self._snapshots()
         self._copy_state_files()
         return self._editor
 
-    def _base_offset(self) -> int:
-        """Return the offset after which snapshots must be rebuilt if records are dropped.
-
-        A log that begins after offset 0 needs its oldest snapshot, which cannot be rebuilt from the segments. That
-        snapshot is therefore edited directly, unless it includes a record that is dropped by its offset.
-        """
-        start = self._log.start_offset
-        if start == 0 or not self._edits.drop:
-            return start
-        end = min((each.end.offset for each in self._log.checkpoints if each.end.offset >= start), default=start)
-        includes_dropped = any(start < each.stop and each.start < end for each in self._edits.dropped_offsets())
-        return start if includes_dropped else end
+    def _snapshots(self) -> None:
+        log, dropped = self._log, self._editor.first_lasting_drop
+        ends = [each.end.offset for each in log.checkpoints if each.end.offset >= log.start_offset]
+        base_end = min(ends) if ends and log.start_offset > 0 else log.start_offset
+        for checkpoint in log.checkpoints:
+            if not self._edits.drop or checkpoint.end.offset <= log.start_offset:
+                self._rewrite(checkpoint)
+            elif dropped is not None and dropped < base_end:
+                self._editor.report.left_out.append(
+                    f"{checkpoint.path.name}: it includes the dropped record at offset {dropped}, and the log begins"
+                    f" at offset {log.start_offset}. No controller can start on this copy"
+                )
+            elif checkpoint.end.offset == base_end:
+                self._rewrite(checkpoint)
+            else:
+                self._rebuild_snapshot(checkpoint)
 
     def _segments(self, progress: Progress | None) -> None:
         log, editor = self._log, self._editor

@@ -220,11 +220,21 @@ def test_dropping_a_record_type_keeps_the_snapshot_that_covers_the_log_start(tmp
     assert copy.image().topics_by_name.keys() == source.image().topics_by_name.keys()
 
 
-def test_the_oldest_snapshot_is_not_copied_if_it_includes_a_record_that_is_dropped_by_offset(tmp_path: Path) -> None:
+@pytest.mark.parametrize("drop", ["NO_OP_RECORD", "40-35"])
+def test_a_drop_without_effect_keeps_the_snapshot_that_covers_the_log_start(tmp_path: Path, drop: str) -> None:
     source = log_without_first_batch(tmp_path)
-    (snapshot,) = source.checkpoints
-    report = edit(source, tmp_path / "copy", Edits(drop=(str(snapshot.end.offset - 1),)))
-    assert [text.partition(":")[0] for text in report.left_out] == [snapshot.path.name]
+    edit(source, tmp_path / "copy", Edits(drop=(drop,)))
+    assert image_to_json(StoredLog.at(tmp_path / "copy").image()) == image_to_json(source.image())
+
+
+@pytest.mark.parametrize("drop", ["95", "PARTITION_CHANGE_RECORD", "REMOVE_TOPIC_RECORD"])
+def test_the_oldest_snapshot_is_not_copied_if_it_would_keep_the_effect_of_a_dropped_record(
+    tmp_path: Path, drop: str
+) -> None:
+    source = log_without_first_batch(tmp_path)
+    (reason,) = edit(source, tmp_path / "copy", Edits(drop=(drop,))).left_out
+    assert reason.startswith(source.checkpoints[0].path.name)
+    assert "No controller can start" in reason
     assert not StoredLog.at(tmp_path / "copy").checkpoints
 
 
