@@ -393,7 +393,8 @@ def test_a_stored_disk_survey_still_reports_a_renamed_segment(stored):
 
 @since("0.7.0")
 def test_a_stored_conformance_report_loads_with_the_reason_text_of_a_passed_case(stored, request):
-    suite = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5", "5dd43ac5": "6"}[request.node.callspec.id]
+    suites = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5", "5dd43ac5": "6", "ee1b7011": "6"}
+    suite = suites[request.node.callspec.id]
     path = stored / "report-note.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
     (case,) = written["cases"]
@@ -480,3 +481,18 @@ def test_a_stored_claim_znode_of_another_metadata_log_blocks_dual_write_unless_i
             else:
                 c.wait_event("kafka_problem_avoided", problem="older-log", timeout_s=TIMEOUT_S)
             assert (c.migration.state == "DUAL_WRITE") == is_void
+
+
+@since("0.11.0")
+def test_a_stored_endpoint_report_still_says_that_its_traffic_is_cut(stored):
+    path = stored / "endpoint-cut.json.gz"
+    written = json.loads(gzip.decompress(path.read_bytes()))
+    assert any(case.get("wire_is_cut") for case in written["cases"])
+    assert includes(json.loads(msgspec.json.encode(report.load(path))), written)
+
+
+@since("0.11.0")
+def test_a_stored_plan_can_accept_a_stopped_dual_write(stored):
+    plan = stored / "plan.toml"
+    plan.write_text(plan.read_text().replace("# accept = []", 'accept = ["dual-write-stopped:3000"]'))
+    assert list(read_plan(plan).accept) == ["dual-write-stopped:3000"]

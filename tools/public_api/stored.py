@@ -127,6 +127,8 @@ def main() -> None:
         if find("pykraft.migration.claim_record") is not None:
             _survey_of_a_short_segment()
             dual_write.store_claims()
+        if find("pykraft.conformance.endpoint.fixed_cases") is not None:
+            _endpoint_report_with_cut_traffic()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -349,6 +351,13 @@ def _endpoint_report() -> None:
     with failing_run() as command:
         assert run(*command, "--report", "endpoint-report.json").code == 1
         _must(*command, "--known-failures", "endpoint-known.txt", "--rewrite-known")
+
+
+def _endpoint_report_with_cut_traffic() -> None:
+    """Store an endpoint's report with `wire_is_cut`. A lower limit on the traffic keeps the sample small."""
+    with failing_run() as command, patch("pykraft.conformance.endpoint.results.PASSED_BYTES_MAX", 10):
+        assert run(*command, "--report", "endpoint-cut.json").code == 1
+    _compress(Path("endpoint-cut.json")).unlink()
 
 
 def _saved_schedule(name: str, text: str) -> None:
