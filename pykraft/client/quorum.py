@@ -309,7 +309,7 @@ def _no_leader(failures: Sequence[NodeRequestError]) -> NodeRequestError:
     )
 
 
-async def described_quorum(node: NodeClient) -> QuorumFacts | None:
+async def leaders_quorum(node: NodeClient) -> describe_quorum_response.PartitionData | None:
     """Send DescribeQuorum, and return None if the node is not the leader. Raises NodeRequestError."""
     response = await node.ask(describe_quorum(), describe_quorum_response.DescribeQuorumResponseData)
     partitions = [partition for topic in response.topics for partition in topic.partitions]
@@ -319,7 +319,13 @@ async def described_quorum(node: NodeClient) -> QuorumFacts | None:
         raise NodeRequestError(f"{node.address} rejects DescribeQuorum with {error_name(response.error_code)}")
     if response.error_code or not partitions or partitions[0].error_code:
         return None
-    partition = partitions[0]
+    return partitions[0]
+
+
+async def described_quorum(node: NodeClient) -> QuorumFacts | None:
+    """Return the state of the quorum that this node leads, or None if it does not lead. Raises NodeRequestError."""
+    if (partition := await leaders_quorum(node)) is None:
+        return None
     return QuorumFacts(
         partition.leader_id,
         partition.leader_epoch,

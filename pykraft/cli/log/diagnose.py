@@ -16,6 +16,7 @@ from pykraft.common.wording import counted
 from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
 from pykraft.log_tools.diagnosis.quorum import no_leader
 from pykraft.log_tools.diagnosis.report import Diagnosis, diagnose
+from pykraft.log_tools.diagnosis.split import with_splits
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData
@@ -82,6 +83,18 @@ def _of_log(log: StoredLog, options: argparse.Namespace, described: PartitionDat
 
 def _of_quorum(options: argparse.Namespace) -> Diagnosis:
     import trio  # Imported here, since reading a path needs no network code.
+
+    from pykraft.client.controller_views import controller_views
+
+    if options.until is not None or len(options.bootstrap_controller) == 1:
+        return _of_leader(options)
+    views = trio.run(controller_views, options.bootstrap_controller, client_security(options))
+    options.bootstrap_controller = [view.address for view in views]
+    return with_splits(_of_leader(options), views)
+
+
+def _of_leader(options: argparse.Namespace) -> Diagnosis:
+    import trio
 
     from pykraft.cli.log.live import fetched
     from pykraft.client.live_log import LeaderlessQuorumError

@@ -27,6 +27,8 @@ class Kind(NamedTuple):
 
 _RISK, _PAST = Kind(RISK, "", ""), Kind(PAST, "", "")
 KINDS: Final = {
+    "mixed-cluster-ids": Kind(PROBLEM, BAD, "several cluster ids"),
+    "split-quorum": Kind(PROBLEM, BAD, "several active controllers"),
     "no-quorum-leader": Kind(PROBLEM, BAD, "no active controller"),
     "offline-partition": Kind(PROBLEM, BAD, "offline"),
     "empty-leader": Kind(PROBLEM, BAD, "emptied"),
