@@ -28,7 +28,16 @@ from pykraft.log.errors import CorruptLogError
 from pykraft.log.joined import Joined
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.points import NEVER, Window
-from pykraft.log_tools.reader import BatchLocation, LoggedBatch, NotALogError, Progress, Replay, StoredLog
+from pykraft.log_tools.reader import (
+    BatchLocation,
+    Checkpoint,
+    LoggedBatch,
+    NotALogError,
+    Progress,
+    Replay,
+    StoredLog,
+    warn_of_unused,
+)
 from pykraft.log_tools.record_bytes import CLEAR_ELR_KIND, KIND, TOPIC_KIND, new_partitions
 from pykraft.log_tools.text.coverage import Coverage
 from pykraft.log_tools.text.parser import UNKNOWN
@@ -182,7 +191,13 @@ class Playback:
         # Only its snapshot can stand for the beginning of a log, or for records that the segments lack.
         start = points[-1] if points and (source.start_offset or not source.segments) else None
         for checkpoint in points:
-            time_ms = last_contained_timestamp_ms(checkpoint.path)
+            try:
+                time_ms = last_contained_timestamp_ms(checkpoint.path)
+            except CorruptLogError as damage:
+                if not source.segments or source.gap_before(checkpoint) is not None:
+                    raise
+                warn_of_unused(checkpoint, damage)
+                continue
             if is_whole:
                 is_better = time_ms <= window.last_ms and source.gap_before(checkpoint) is not None
             else:
@@ -190,10 +205,8 @@ class Playback:
             if is_better:
                 start = checkpoint
                 break
-        if start is None:
-            self._replay = Replay.starting(source, None if window.last == NEVER else window.last)
-        else:
-            self._replay = Replay.starting(source, start.end.offset - 1, nearest=True)
+        self._replay = _replay_from(source, start, window)
+        start = self._replay.checkpoint
         self.image, self.voters = self._replay.image, None if start is None else _voters_in(start.path)
         self._player = RecordPlayer(self._replay, 0 if start is None else last_contained_timestamp_ms(start.path))
 
@@ -221,6 +234,20 @@ class Playback:
     def _too_early(self, begin_ms: int) -> NotALogError:
         begin = clock(begin_ms, with_day=True, with_ms=True)
         return NotALogError(f"{self._log.root} has nothing that early: it begins at {begin} UTC")
+
+
+def _replay_from(source: StoredLog, start: Checkpoint | None, window: Window) -> Replay:
+    """Begin a replay at a snapshot or, if that is damaged, at the nearest usable point. Raises LogError, OSError."""
+    if start is None:
+        return Replay.starting(source, None if window.last == NEVER else window.last)
+    try:
+        return Replay.starting(source, start.end.offset - 1, nearest=True)
+    except CorruptLogError as damage:
+        later = [each for each in source.starting_points(window.last) if each.end.offset > start.end.offset]
+        if not later:
+            raise
+        warn_of_unused(start, damage)
+        return _replay_from(source, later[-1], window)
 
 
 def election_of(batch: Batch) -> LeaderChangeMessage | None:

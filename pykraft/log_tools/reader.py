@@ -389,6 +389,8 @@ class Replay:
         self.image = image
         self._fast: FastForward | None = None
         self.place: BatchLocation | None = None
+        self.checkpoint: Checkpoint | None = None
+        """The snapshot that `starting` has loaded, if any."""
         self.orphans: int | None = None
         """The number of records skipped because they depend on the log's missing beginning; None for a complete log."""
 
@@ -418,7 +420,7 @@ class Replay:
                 is_only_way = not log.segments or log.gap_before(checkpoint) is not None
                 if (is_only_way and not salvage) or (not is_whole and checkpoint is usable[-1]):
                     raise
-                warn_once(f"{checkpoint.path} is not used: at byte {damage.position}: {damage.reason}")
+                warn_of_unused(checkpoint, damage)
         replay = cls(MetadataImage())
         first = first_batch(log.segments[0]) if salvage and log.segments and not log.starting_points() else None
         if first is not None and first.base_offset > 0 and (until is None or until >= first.base_offset):
@@ -448,7 +450,7 @@ class Replay:
     @classmethod
     def _from_checkpoint(cls, log: StoredLog, checkpoint: Checkpoint) -> Self:
         replay = cls(MetadataImage())
-        end, path = checkpoint
+        end, path = replay.checkpoint = checkpoint
         for batch in log.snapshot_batches(path):
             if not batch.header.is_control:
                 replay._apply(
@@ -518,6 +520,11 @@ class Replay:
                 raise _unreadable(path, offset, position, error, values) from error
             reason = str(error).removeprefix(f"offset {offset}: ")
             raise ContradictionError(path, offset, position, reason) from error
+
+
+def warn_of_unused(checkpoint: Checkpoint, damage: CorruptLogError | RecordError) -> None:
+    """Warn once that a damaged snapshot is left out."""
+    warn_once(f"{checkpoint.path} is not used: at byte {damage.position}: {damage.reason}")
 
 
 def _is_later(checkpoint: Checkpoint, time_ms: int | None) -> bool:

@@ -358,3 +358,13 @@ def test_unhealthy_partitions_of_several_fenced_brokers_are_summarized_as_one_pr
     found = diagnose(StoredLog.at(tmp_path), Window(), None, 1)
     (problem,) = [each for each in found.summarized() if each.explanation.kind == kind]
     assert (len(problem.subjects), "brokers 2, 3, 4, 5 and 6 are fenced" in problem.explanation.cause) == (5, True)
+
+
+@pytest.mark.parametrize("command", ["diagnose", "history"])
+@pytest.mark.parametrize("content", [b"", bytes(200)], ids=["empty", "zeros"])
+def test_whole_segments_replace_a_damaged_snapshot(log, capsys, caplog, command, content):
+    expected = objects(capsys, command, log.path)
+    snapshot = StoredLog.at(log.path).segments[0].with_name(f"{3:020}-{1:010}.checkpoint")
+    snapshot.write_bytes(content)
+    assert objects(capsys, command, log.path) == expected
+    assert snapshot.name in caplog.text
