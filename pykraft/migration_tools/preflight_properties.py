@@ -24,7 +24,6 @@ from pykraft.controller.configs.kafka_checks import invalid_values, kafka_reject
 from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_version import (
-    LATEST_PRODUCTION,
     MetadataVersion,
     UnknownMetadataVersionError,
     metadata_version_from_text,
@@ -406,18 +405,16 @@ def _version(file: _File) -> Iterator[Finding]:
 
 
 def parse_version(text: str) -> MetadataVersion | None:
-    """Parse an inter.broker.protocol.version, or return None if the text is no version.
+    """Parse an inter.broker.protocol.version, or return None if the text is no known version.
 
-    An unknown release gives the lowest metadata.version if it is before 3.0, and otherwise the latest production one.
+    Every version before 3.0-IV1, which is the lowest metadata.version, gives that version.
     """
     try:
-        return metadata_version_from_text(text)
+        return metadata_version_from_text(".".join(text.split(".")[:2]))  # Kafka ignores what follows a second dot.
     except UnknownMetadataVersionError:
         match = _RELEASE.match(text)
-        if match is None:
-            return None
-        is_old = (int(match[1]), int(match[2])) < (3, 0)
-        return MetadataVersion.IBP_3_0_IV1 if is_old else LATEST_PRODUCTION
+        is_old = match is not None and (int(match[1]) < 3 or text == "3.0-IV0")
+        return MetadataVersion.IBP_3_0_IV1 if is_old else None
 
 
 def _zk_authorizer(file: _File) -> Iterator[Finding]:
