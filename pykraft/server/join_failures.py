@@ -43,15 +43,21 @@ class JoinFailureReporter:
     """
 
     def __init__(
-        self, node_id: int, cluster_id: str, address: str, emit: Emit, directory_id: Uuid | None = None
+        self,
+        node_id: int,
+        cluster_id: str,
+        address: str,
+        emit: Emit,
+        directory_id: Uuid | None = None,
+        voter_ids: Callable[[], Collection[int]] = tuple,
     ) -> None:
-        self._directory_id = directory_id
+        self._directory_id, self._voter_ids = directory_id, voter_ids
         self._node_id, self._cluster_id, self._address, self._emit = node_id, cluster_id, address, emit
         self._reported: dict[tuple[int, str], int] = {}
         self._readers: dict[int, tuple[int, str]] = {}
         self._registering: set[int] = set()
 
-    def report(self, broker_id: int, host: str, reason: str) -> None:
+    def report(self, broker_id: int, host: str, reason: str, noun: str = "Broker") -> None:
         """Log why a broker was rejected and emit `broker_refused`, unless this was reported within REPEAT_MS."""
         key, now_ms = (broker_id, reason), monotonic_ms()
         if now_ms < self._reported.get(key, now_ms - REPEAT_MS) + REPEAT_MS:
@@ -59,23 +65,29 @@ class JoinFailureReporter:
         if len(self._reported) >= KEPT_MAX:
             self._reported.clear()
         self._reported[key] = now_ms
-        log.warning("Broker %d at %s cannot join: %s", broker_id, host, reason)
+        log.warning("%s %d at %s cannot join: %s", noun, broker_id, host, reason)
         self._emit("broker_refused", broker_id=broker_id, reason=reason)
 
-    def note_fetch(self, request: FetchRequestData, error: int, host: str) -> None:
-        """Report a fetching node with a wrong cluster id or node id; otherwise start waiting for its registration."""
+    def note_fetch(self, request: FetchRequestData, error: int, host: str, *, has_leader: bool = True) -> None:
+        """Report a fetching node with a wrong cluster id or node id; otherwise start waiting for its registration.
+
+        `has_leader` says whether this controller knows a leader, which shows that a majority shares its cluster id.
+        """
         node = request.replica_id if request.replica_id != -1 else request.replica_state.replica_id
         directories = (each.replica_directory_id for topic in request.topics for each in topic.partitions)
         # A controller fetches from itself when it is one of its own bootstrap servers.
         if node < 0 or (node == self._node_id and any(each == self._directory_id for each in directories)):
             return
         if error == ErrorCode.INCONSISTENT_CLUSTER_ID:
-            self.report(
-                node,
-                host,
-                f"it belongs to cluster {request.cluster_id}, this controller to {self._cluster_id}; format its"
-                f" directory with --cluster-id={self._cluster_id}, or correct the controller's address there",
+            advice = (
+                f"format its directory with --cluster-id={self._cluster_id}, or correct the controller's address there"
+                if has_leader
+                else "this controller has no leader, so its own id may be the wrong one: compare meta.properties on"
+                " all controllers, and keep every directory that has the cluster's metadata"
             )
+            reason = f"it belongs to cluster {request.cluster_id}, this controller to {self._cluster_id}; {advice}"
+            is_broker = has_leader and node not in self._voter_ids()
+            self.report(node, host, reason, "Broker" if is_broker else "Node")
         elif node == self._node_id:
             self.report(node, host, f"{node} is the node.id of this controller; give the broker another one")
         elif node not in self._registering and len(self._readers) < KEPT_MAX:

@@ -118,7 +118,7 @@ class Node:
         )
         endpoint = endpoints[0]
         self.refusals = JoinFailureReporter(
-            config.node_id, cluster_id, f"{endpoint.host}:{endpoint.port}", emit, directory_id
+            config.node_id, cluster_id, f"{endpoint.host}:{endpoint.port}", emit, directory_id, lambda: quorum.voter_ids
         )
         self.services = services = Services(
             config=config,

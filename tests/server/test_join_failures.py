@@ -180,3 +180,11 @@ def test_a_wait_event_timeout_says_why_the_broker_was_rejected() -> None:
         trio.run(register)
         with pytest.raises(ControllerError, match=r"broker 5 was refused: .* but got cluster ID another"):
             c.wait_event("broker_unfenced", timeout_s=0)
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+async def test_only_a_controller_with_a_leader_advises_formatting_a_voter_with_its_own_cluster_id(caplog, has_leader):
+    reporter = JoinFailureReporter(NODE_ID, "own", "k:9093", Events(), voter_ids=lambda: [NODE_ID, 2])
+    request = FetchRequestData(cluster_id="other", replica_id=2)
+    reporter.note_fetch(request, ErrorCode.INCONSISTENT_CLUSTER_ID, "h", has_leader=has_leader)
+    assert ("Node 2" in caplog.text, "--cluster-id=own" in caplog.text) == (True, has_leader)

@@ -69,5 +69,6 @@ async def handle(context: RequestContext, request: FetchRequestData) -> RaftResp
     services = context.services
     response = await services.quorum.ask(request, context.api_version, context.requester.listener)
     if services.refusals is not None:
-        services.refusals.note_fetch(request, response.error_code, context.requester.client_host)
+        has_leader = services.quorum.leader_id is not None
+        services.refusals.note_fetch(request, response.error_code, context.requester.client_host, has_leader=has_leader)
     return response
