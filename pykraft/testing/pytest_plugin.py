@@ -485,6 +485,14 @@ def pytest_runtest_teardown() -> None:
         watching.end_test()
 
 
+@pytest.hookimpl(hookwrapper=True, specname="pytest_runtest_teardown")
+def pytest_runtest_teardown_failed() -> Iterator[None]:
+    """Remove the test's fault rules after a fixture's teardown has raised, which makes pytest skip the hook above."""
+    outcome: Any = yield
+    if outcome.excinfo is not None and (watching := _loaded()):
+        watching.remove_rules_of_test()
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
     """Add sections to a failed test's report: client activity first, and the nodes' requests, events and logs last.

@@ -105,6 +105,12 @@ def end_test() -> None:
             )
 
 
+def remove_rules_of_test() -> None:
+    """Remove the fault rules of the test function and of its function-scoped fixtures, without checking them."""
+    for rule in _all_rules() - _shared_rules:
+        rule.remove()
+
+
 def _used(fixture_names: Collection[str], *, uses_shared: bool) -> set[str]:
     return {
         each.cluster_id

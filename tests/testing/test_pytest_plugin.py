@@ -134,3 +134,66 @@ def test_the_documented_example_tests_with_real_kafka_pass(tmp_path: Path, kafka
     printed = run(tmp_path, (ROOT / "docs/examples/test_real_kafka.py").read_text(), *options)
     assert " passed in " in printed, printed
     assert "skipped" not in printed
+
+
+@pytest.mark.integration
+def test_a_failed_teardown_leaves_no_rule_on_a_shared_controller(tmp_path):
+    printed = run(
+        tmp_path,
+        """
+import pytest
+
+@pytest.fixture(scope="module")
+def c(kraft_controller_factory):
+    c = kraft_controller_factory()
+    c.on("DeleteTopics", drop=True, optional=True)
+    return c
+
+@pytest.fixture
+def client(c):
+    c.on("CreateTopics", drop=True)
+    yield
+    raise TimeoutError("the client did not close")
+
+def test_first(c, client):
+    c.on("BrokerRegistration", drop=True)
+
+def test_second(c):
+    [rule] = c.rules
+    assert "DeleteTopics" in repr(rule)
+""",
+    )
+    assert "2 passed, 1 error" in printed
+    assert "E       TimeoutError" in printed
+
+
+@pytest.mark.integration
+def test_in_a_migration_a_timeout_fails_one_test_and_ctrl_c_ends_the_session(tmp_path):
+    printed = run(
+        tmp_path,
+        """
+import os, signal, pytest
+
+@pytest.mark.timeout(600)
+@pytest.mark.kafka_migration(simulated=True)
+@pytest.mark.parametrize("number", [signal.SIGALRM, signal.SIGINT])
+def test_interrupted(kafka_migration, number):
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signals = [number]
+
+    def interrupt(request):
+        if signals:
+            os.kill(os.getpid(), signals.pop())
+        return True
+
+    kafka_migration.controller.on("BrokerRegistration", when=interrupt, drop=True, times=None)
+    kafka_migration.advance("dual-write")
+
+def test_that_is_not_reached():
+    pass
+""",
+    )
+    assert "! KeyboardInterrupt !" in printed
+    assert " 1 failed in " in printed
+    assert "Traceback" not in printed
+    assert "Failed: Timeout" in printed
