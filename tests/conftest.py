@@ -6,6 +6,7 @@ import gc
 import json
 import sys
 from collections.abc import Generator, Iterator
+from contextlib import nullcontext
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,6 +18,7 @@ from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
 from tests.support import situations
 from tests.support.defects.plugin import CaughtDefects
+from tests.support.jvm import jars_on_demand
 from tests.support.log_level import default_log_level  # noqa: F401 - a fixture of every test
 from tests.support.profile import FIRST_SEED, NIGHTLY
 from tests.support.recording import NIGHTLY_REASON, Recorder, skip_reason
@@ -132,7 +134,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     if interval_s := item.config.getoption("--switch-interval"):
         sys.setswitchinterval(interval_s)  # For each test, since commands set their own.
-    with timeouts_of(item):
+    with timeouts_of(item), jars_on_demand() if tier_of(item) in ("oracle", "kafka") else nullcontext():
         return (yield)
 
 
