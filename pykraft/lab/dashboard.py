@@ -169,7 +169,7 @@ class Dashboard:
             Text(),
             self._draw_cluster(inner),
             Text(),
-            self._draw_timeline(inner - NAME_WIDTH - SECONDS_WIDTH - 2),
+            self._draw_timeline(max(1, inner - NAME_WIDTH - SECONDS_WIDTH - 2)),
             Text(),
         ]
         if self._is_finished:

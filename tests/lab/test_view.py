@@ -168,3 +168,9 @@ def test_without_the_rich_package_a_terminal_gets_the_plain_view_and_an_install_
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     assert isinstance(make_view(json=False, svg=None), PlainView)
     assert "install pykraft again with the extra [lab]" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("columns", [20, 43, 44])
+def test_the_dashboard_is_drawn_in_a_narrow_terminal(monkeypatch, columns):
+    monkeypatch.setenv("COLUMNS", str(columns))
+    assert max(map(len, Run().text().splitlines())) == columns
