@@ -14,6 +14,7 @@ import re
 import shutil
 import subprocess
 import tempfile
+import zipfile
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -65,7 +66,7 @@ def cache_folder() -> Path:
     """Return the directory that holds the jars of all releases."""
     named = os.environ.get("PYKRAFT_JARS")
     if named:
-        return Path(named)
+        return Path(os.path.expanduser(named)).absolute()  # Maven and the nodes run in other directories.
     checkout = Path(__file__).resolve().parents[2]
     if (checkout / "pyproject.toml").exists():
         return checkout / ".jars"
@@ -93,14 +94,32 @@ def require_programs(versions: Collection[str], *, compiled: Collection[str] = (
 
 def is_present(version: str = DEFAULT_VERSION) -> bool:
     """Return whether this release's jars are available, either in `$PYKRAFT_KAFKA_HOME` or in the cache."""
-    return version in downloads.downloads() or (cache_folder() / version / "complete").exists()
+    return version in downloads.downloads() or _is_complete(cache_folder() / version)
+
+
+def _is_complete(home: Path) -> bool:
+    """Return whether a download is marked as complete and is intact. pykraft before 0.12.0 marked damaged ones too."""
+    return (home / "complete").exists() and _download_problem(home / "libs") is None
+
+
+def _download_problem(libs: Path) -> str | None:
+    """Return why the jars in a directory are unusable, or None. Maven 3 only warns of a wrong checksum."""
+    found = sorted(libs.glob("*.jar"))
+    if not found:
+        return "Maven has fetched no jars"
+    if damaged := [jar.name for jar in found if not zipfile.is_zipfile(jar)]:
+        return (
+            f"the download of {', '.join(damaged)} is damaged: delete each of these jars from Maven's local repository"
+            " (by default ~/.m2/repository), and try again"
+        )
+    return None
 
 
 def class_path(version: str = DEFAULT_VERSION) -> str:
     """Return the class path of a release, for `java -cp`. Raises LabError if its jars have not been fetched."""
     if not is_present(version):
         raise LabError(
-            f"the jars of Kafka {version} are not in {cache_folder()}: fetch them with"
+            f"the jars of Kafka {version} are not in {cache_folder()}, or are damaged: fetch them with"
             f" `python -m pykraft.lab.prepare {version}`"
         )
     return f"{downloads.downloads().get(version) or cache_folder() / version / 'libs'}/*"
@@ -139,9 +158,9 @@ def locked(path: Path) -> Iterator[None]:
 
 
 def _ensure(version: str, home: Path, progress: Progress, wanted: Sequence[tuple[str, ...]]) -> None:
-    if not (home / "complete").exists():
+    if not _is_complete(home):
         with locked(home / "lock"):
-            if not (home / "complete").exists():
+            if not _is_complete(home):
                 _fetch(version, home, progress, wanted)
 
 
@@ -162,11 +181,14 @@ def _fetch(version: str, home: Path, progress: Progress, wanted: Sequence[tuple[
         )
         try:
             _watch_maven(process, libs, log, progress)
+            if problem := _download_problem(libs):
+                raise LabError(problem, process="mvn", log=log)
         except BaseException:
             process.kill()
             process.wait()
             shutil.rmtree(libs, ignore_errors=True)
             raise
+    (home / "complete").unlink(missing_ok=True)
     shutil.rmtree(home / "libs", ignore_errors=True)
     libs.chmod(0o755)
     libs.rename(home / "libs")

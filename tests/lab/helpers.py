@@ -1,5 +1,7 @@
 """Lab helpers that only tests use: a check of message counts, and fetching extra jars."""
 
+import zipfile
+
 from pykraft.lab import downloads, jars
 from pykraft.lab.errors import LabError
 
@@ -8,6 +10,13 @@ def require_whole(accounts):
     """Raise LabError if a message was lost, duplicated, reordered or not acknowledged."""
     if not accounts.is_whole:
         raise LabError(f"messages were lost, duplicated, reordered or not acknowledged: {accounts}")
+
+
+def fake_release(home):
+    """Fill a release's directory in the jar cache with one empty jar, and mark it as complete."""
+    (home / "libs").mkdir(parents=True)
+    zipfile.ZipFile(home / "libs/kafka.jar", "w").close()
+    (home / "complete").touch()
 
 
 def ensure_more(version, folder, wanted):

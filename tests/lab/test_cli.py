@@ -16,6 +16,7 @@ from pykraft.lab.errors import LabError
 from pykraft.lab.guard import start_time
 from pykraft.lab.process import Process
 from pykraft.rehearsal.lab_migration import Settings
+from tests.lab.helpers import fake_release
 
 
 def run(*arguments: str) -> int:
@@ -168,8 +169,7 @@ def test_the_error_for_missing_jars_says_how_to_fetch_them(tmp_path: Path, monke
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path))
     with pytest.raises(LabError, match=r"the jars of Kafka 3\.6\.2 are not in .*: fetch them with"):
         jars.class_path("3.6.2")
-    (tmp_path / "3.6.2").mkdir()
-    (tmp_path / "3.6.2/complete").touch()
+    fake_release(tmp_path / "3.6.2")
     assert jars.class_path("3.6.2") == f"{tmp_path}/3.6.2/libs/*"
 
 

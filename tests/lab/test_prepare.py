@@ -9,17 +9,17 @@ import pytest
 from pykraft.lab import jars, prepare
 from pykraft.lab.errors import LabError
 from pykraft.lab.jvm import jvm_command
+from tests.lab.helpers import fake_release
 
 VERSION = "3.9.1"
 
 
 @pytest.fixture
 def libs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
-    """The class path of a fake Kafka release with no jars and no class data sharing archive."""
+    """The class path of a fake Kafka release with no class data sharing archive."""
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path / "jars"))
     monkeypatch.setattr(jars, "java", lambda: __file__)
-    (tmp_path / "jars" / VERSION).mkdir(parents=True)
-    (tmp_path / "jars" / VERSION / "complete").touch()
+    fake_release(tmp_path / "jars" / VERSION)
     return jars.class_path(VERSION)
 
 

@@ -1,4 +1,4 @@
-"""The lab names all missing programs at once, and needs no Maven for a Kafka download."""
+"""The lab names all missing programs at once, checks what Maven fetches, and needs no Maven for a Kafka download."""
 
 import sys
 
@@ -8,7 +8,9 @@ from pykraft.cli.main import main
 from pykraft.lab import jars, releases
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
-from tests.lab.helpers import ensure_metadata_shell
+from pykraft.lab.jvm import jvm_command
+from tests.lab.helpers import ensure_metadata_shell, fake_release
+from tests.support.jvm import jars_on_demand
 
 
 @pytest.fixture(autouse=True)
@@ -99,3 +101,50 @@ def test_kafka_3_8_with_sasl_on_jdk_25_is_refused_with_advice_to_use_jdk_17(tmp_
 def test_require_sasl_accepts_compatible_kafka_and_jdk_versions(tmp_path, version, jdk):
     install(tmp_path, "java", f'openjdk version "{jdk}.0.2"')
     releases.require_sasl(version, "a test")
+
+
+@pytest.fixture
+def repository(tmp_path):
+    """The directory whose jars a fake Maven copies to its output directory."""
+    fake_release(tmp_path / "repository")
+    install(tmp_path, "java", 'openjdk version "17.0.9"')
+    install(tmp_path, "mvn", "")
+    (tmp_path / "bin/mvn").write_text(
+        f'#!/bin/sh\n[ -z "$4" ] || /bin/cp -R {tmp_path}/repository/libs/. "${{4#*=}}"\n'
+    )
+    return tmp_path / "repository/libs"
+
+
+@pytest.mark.parametrize("cache", ["cache", "~/cache"])
+def test_the_jar_cache_may_be_relative_or_begin_with_a_tilde(tmp_path, monkeypatch, repository, cache):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("PYKRAFT_JARS", cache)
+    assert jars.ensure("3.9.1") == f"{tmp_path}/cache/3.9.1/libs/*"
+
+
+DAMAGES = {
+    "clients.jar": lambda libs: (libs / "clients.jar").write_text("<html>"),
+    "no jars": lambda libs: (libs / "kafka.jar").unlink(),
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_an_empty_or_damaged_download_is_an_error_and_is_not_marked_as_complete(tmp_path, repository, damage):
+    DAMAGES[damage](repository)
+    with pytest.raises(LabError, match=damage):
+        jars.ensure("3.9.1")
+    assert not (tmp_path / "jars/3.9.1/complete").exists()
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_a_release_that_was_wrongly_marked_as_complete_is_fetched_again(tmp_path, repository, damage):
+    fake_release(home := tmp_path / "jars/3.9.1")
+    DAMAGES[damage](home / "libs")
+    jars.ensure("3.9.1")
+    assert [jar.name for jar in (home / "libs").iterdir()] == ["kafka.jar"]
+
+
+def test_the_projects_tests_fetch_a_release_when_they_first_start_its_jvm(tmp_path, repository):
+    with jars_on_demand():
+        assert f"{tmp_path}/jars/3.5.2/libs/*" in jvm_command("3.5.2", tmp_path, "Main", [])

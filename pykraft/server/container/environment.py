@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
@@ -24,7 +25,7 @@ NAMES_SHOWN_MAX: Final = 20
 
 def container_root(environment: Mapping[str, str]) -> Path | None:
     """Return the container's root directory from PYKRAFT_CONTAINER_ROOT, or None if that is unset or empty."""
-    return Path(environment[ROOT]) if environment.get(ROOT) else None
+    return Path(os.path.expanduser(environment[ROOT])).absolute() if environment.get(ROOT) else None
 
 
 def read_environment(environment: Mapping[str, str], file: Mapping[str, str] | None = None) -> ImageSettings:
