@@ -265,7 +265,7 @@ class KazooPort:
 
     async def read_many(self, requests: Sequence[ReadRequest]) -> list[ReadResult]:
         if not self._multi_read or len(requests) == 1:
-            return await self._read_in_batches([single_read(read, self._chroot) for read in requests])
+            return await self._read_singly(requests)
         sent: list[Request[list[ReadResult]]] = []
         for count, body in self._multi_read_bodies(requests):
             decode = partial(jute.decode_multi_read, count=count)
@@ -275,11 +275,16 @@ class KazooPort:
             try:
                 results += await request.answer()
             except RequestFailedError as error:
+                if error.code is ZkCode.BAD_ARGUMENTS:  # ZooKeeper 3.9.7 limits a multiRead's operations and bytes.
+                    return results + await self._read_singly(requests[len(results) :])
                 if error.code is not ZkCode.UNIMPLEMENTED:
                     raise
                 self._multi_read = False
                 raise ConnectionLossError("a ZooKeeper before 3.6 closed the connection on a multiRead") from error
         return results
+
+    async def _read_singly(self, requests: Sequence[ReadRequest]) -> list[ReadResult]:
+        return await self._read_in_batches([single_read(read, self._chroot) for read in requests])
 
     async def read_acls(self, paths: Sequence[str]) -> list[ZkAcls | ReadError]:
         reads = [Request(jute.GET_ACL, jute.encode_get_acl(path, self._chroot), jute.decode_acls) for path in paths]

@@ -6,6 +6,7 @@ from collections import Counter
 import trio
 
 CONNECT_ANSWER = struct.pack("!iiqi16s", 0, 6_000, 0x1234, 16, b"p" * 16)
+BAD_ARGUMENTS = -8
 PING, CLOSE, GET_DATA, AUTH, MULTI, MULTI_READ, SASL = 11, -11, 4, 100, 14, 22, 102
 NO_NODE, UNIMPLEMENTED, AUTH_FAILED = -101, -6, -115
 CHECK_APPLIED = struct.pack("!iBiiBi", 13, 0, 0, -1, 1, -1)
@@ -65,7 +66,7 @@ class StubServer:
     def _handle_request(self, kind: int, frame: bytes) -> tuple[int, bytes, bool]:
         """Handle a request. Return the result code, the response body and whether the connection stays open."""
         if kind == MULTI_READ:
-            return self.multi_read_code, b"", False
+            return self.multi_read_code, b"", self.multi_read_code == BAD_ARGUMENTS
         if kind == MULTI:
             self.multis_seen[-1] += 1
             self.multis_answered -= 1

@@ -281,6 +281,13 @@ async def test_read_many_falls_back_to_single_reads_after_reconnecting_to_a_serv
 
 
 @pytest.mark.integration
+async def test_read_many_repeats_a_multi_read_that_exceeds_the_servers_limit_as_single_reads(stub: StubServer) -> None:
+    async with open_zookeeper(ZooKeeperConfig(connect=stub.address)) as port:
+        port._multi_read, stub.multi_read_code = True, ZkCode.BAD_ARGUMENTS
+        assert await port.read_many([GetData("/a")] * 1500) == [ReadError(ZkCode.NO_NODE)] * 1500
+
+
+@pytest.mark.integration
 async def test_no_auth_on_the_multi_read_probe_raises_instead_of_falling_back_to_single_reads(stub: StubServer) -> None:
     stub.multi_read_code = ZkCode.NO_AUTH
     with pytest.raises(RequestFailedError) as failed:
