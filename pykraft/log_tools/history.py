@@ -134,7 +134,9 @@ def _entries(
 ) -> Iterator[Change | list[PartitionStep]]:
     topic, partition, broker, _ = selection
     if partition is not None and topic is None:
-        raise SubjectError(f"partition {partition} of which topic? Name the topic too")
+        raise SubjectError(
+            f"partition {partition!r} of which topic? Name the topic too, and the partition by its number"
+        )
     playback = Playback(source, window, progress, is_whole=False)
     image = playback.image
     if not image.is_blank and image.offset >= window.first and playback.time_ms >= window.first_ms:
@@ -178,11 +180,11 @@ def _require_subjects(
         raise unknown_topic(topic, image.topics_by_name)
     if partition is not None and partition not in (partitions or ()):
         if source.is_excerpt:
-            raise SubjectError(f"the excerpt has no record of partition {partition} of topic {topic!r}")
-        raise SubjectError(f"topic {topic!r} has no partition {partition}: it has {len(partitions or ())} partitions")
+            raise SubjectError(f"the excerpt has no record of partition {partition!r} of topic {topic!r}")
+        raise SubjectError(f"topic {topic!r} has no partition {partition!r}: it has {len(partitions or ())} partitions")
     if not has_broker and broker not in image.isr_counts:
         known = ", ".join(map(str, sorted(image.brokers))) or "none"
-        raise SubjectError(f"there is no broker {broker} in this part of the log; the brokers are {known}")
+        raise SubjectError(f"there is no broker {broker!r} in this part of the log; the brokers are {known}")
 
 
 def _selected_steps(steps: list[PartitionStep], selection: Selection, first: int, first_ms: int) -> list[PartitionStep]:

@@ -17,6 +17,7 @@ from pykraft.conformance.endpoint.messages import message
 from pykraft.journal import secrets
 from pykraft.log.batch import encode_batch
 from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.log_tools.history import SubjectError
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import api_name, response_class
 from pykraft.protocol.errors import ErrorCode
@@ -61,7 +62,12 @@ def test_an_api_versions_request_of_a_newer_client_gets_unsupported_version():
     assert (correlation_id, error_code) == (1, ErrorCode.UNSUPPORTED_VERSION)
 
 
-def test_the_request_journal_redacts_a_fetched_secret_without_decoding_every_noop_batch(tmp_path):
+@pytest.mark.parametrize(
+    ("software", "kibibytes"), [("apache-kafka-java", range(120, 129)), ("kgo", range(1400, 1500))]
+)
+def test_only_kafkas_fetch_is_kept_short_and_the_journal_redacts_it_without_decoding_every_batch(
+    tmp_path, software, kibibytes
+):
     directory = shutil.copytree(INCIDENT, tmp_path / "log")
     image = open_log(directory).image()
     secret = encode_record(ConfigRecord(4, "11", "ssl.key.password", "open sesame"), 0)
@@ -69,12 +75,12 @@ def test_the_request_journal_redacts_a_fetched_secret_without_decoding_every_noo
         for number, value in enumerate([NO_OP_VALUE] * 700 + [secret] + [NO_OP_VALUE] * 20_000, 1):
             place = {"base_offset": image.offset + number, "timestamp_ms": 1_798_272_755_000 + 500 * number}
             file.write(encode_batch([value], leader_epoch=image.epoch, **place))
-    with replay(directory) as r, reader(r) as send:
+    with replay(directory) as r, reader(r, "raft-client-11", software) as send:
         r.advance()
         with patch.object(secrets, "decode_batch", wraps=secrets.decode_batch) as decode:
             records = fetch(send, image.offset + 1)
         [kept] = r.requests("Fetch")
-    assert len(records) <= 256 * 1024
+    assert len(records) // 1024 in kibibytes
     assert decode.call_count < 10
     assert (b"open sesame" in records, b"open sesame" in kept.answer) == (True, False)
 
@@ -129,3 +135,13 @@ def test_a_replays_timeout_error_mentions_a_slow_fetch_snapshot_or_registration_
         send(key, 0, cluster_id=r.cluster_id, **fields)
         with pytest.raises(WaitTimeoutError, match=f"its {api_name(key)} requests have timed out. That says nothing"):
             r.advance(r.offset, wait_for=11, timeout_s=0.05)
+
+
+@pytest.mark.parametrize("partition", [99, "7", "orders-7"])
+def test_advancing_to_a_partition_that_the_topic_never_has_fails_and_releases_nothing(partition):
+    with replay(INCIDENT) as r:
+        with pytest.raises(SubjectError, match=f"no partition {partition!r}"):
+            r.advance(topic="orders", partition=partition)
+        assert r.read(lambda image: "orders" not in image.topics_by_name)
+        r.advance(topic="orders", partition=7)
+        assert r.read(lambda image: "orders" in image.topics_by_name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
+from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -152,8 +153,10 @@ class Cursor:
         change matches.
         """
         kinds: dict[str, None] = {}
-        for change in self._history(selection):
+        changes = self._history(selection)
+        for change in changes:
             if matches(change):
+                _require_subjects(selection, chain([change], changes))
                 return change.offset
             kinds[change.kind] = None
         others = f"; the changes of this subject have the kinds {', '.join(kinds)}" if kinds else ""
@@ -171,3 +174,14 @@ class Cursor:
         if logged is None:
             self.last_offset = self.image.offset
         return logged
+
+
+def _require_subjects(selection: Selection, changes: Iterator[Change]) -> None:
+    """Read a history until a change shows that the selected partition and broker exist.
+
+    A change of a whole topic, or of all brokers, matches any number. If the partition or broker never exists, the
+    history raises SubjectError at its end.
+    """
+    for change in changes:
+        if change.partition is not None or (selection.partition is None and selection.broker in (None, change.broker)):
+            return

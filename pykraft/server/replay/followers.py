@@ -36,6 +36,10 @@ class Followers:
         """Record that a real Kafka broker's Raft client has connected. It fetches for seconds before it registers."""
         self._kafka_connected_s[broker_id] = real_time.monotonic()
 
+    def is_kafka(self, broker_id: int) -> bool:
+        """Return whether Kafka's Raft client has connected under this broker id."""
+        return broker_id in self._kafka_connected_s
+
     def fetched(self, broker_id: int, fetch_offset: int) -> None:
         """Record the offset and the time of a broker's Fetch request."""
         fetch, earlier = ReportedOffset(fetch_offset, real_time.monotonic()), self._fetches.get(broker_id)
@@ -68,7 +72,7 @@ class Followers:
         fetch, heartbeat = self._fetches.get(broker_id), self._heartbeats.get(broker_id)
         if fetch is None:
             return f"broker {broker_id} has sent no Fetch; those that have are {sorted(self._fetches)}"
-        is_kafka = broker_id in self._kafka_connected_s
+        is_kafka = self.is_kafka(broker_id)
         if fetch.offset <= offset:
             lack = f"has fetched only through offset {fetch.offset - 1}"
         elif is_kafka and heartbeat is None:

@@ -45,6 +45,7 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.raft import responses, snapshot_requests, voter_set
 from pykraft.raft.divergence import Valid, Verdict, fetch_verdict
 from pykraft.raft.events import RaftRequest, RaftResponse
+from pykraft.raft.requests import FETCH_BYTES_MAX
 from pykraft.security.settings import SecurityProtocol
 from pykraft.server.clock import wall_clock
 from pykraft.server.events import Emit
@@ -77,8 +78,8 @@ OFFERED: Final = (
     ApiKey.ASSIGN_REPLICAS_TO_DIRS,
 )
 LISTENER_NAME: Final = "CONTROLLER"
-RECORDS_BYTES_MAX: Final = 128 * 1024
-"""A soft limit on the record bytes in one response: a Fetch gets its first batch whole, even if that is larger.
+KAFKA_FETCH_BYTES_MAX: Final = 128 * 1024
+"""A soft limit on the record bytes for a Fetch of Kafka's Raft client, which always gets its first batch whole.
 
 It is small because the request journal scans each response for secrets, and brokers time out after 2 s.
 """
@@ -159,14 +160,16 @@ class ServedQuorum:
         if not isinstance(verdict, Valid):
             return self._response(api_version, ErrorCode.NONE, verdict)
         self.first_fetch.set()
-        self._followers.fetched(max(request.replica_id, request.replica_state.replica_id), wanted.fetch_offset)
+        replica_id = max(request.replica_id, request.replica_state.replica_id)
+        self._followers.fetched(replica_id, wanted.fetch_offset)
         if wanted.fetch_offset >= self._log.end_offset:
             with trio.move_on_after(max(0, request.max_wait_ms) / 1000):
                 await self._moved.wait()
         response = self._response(api_version, ErrorCode.NONE)
         if wanted.fetch_offset < self._log.end_offset:
             partition = response.responses[0].partitions[0]
-            partition.records = self._log.read(wanted.fetch_offset, min(request.max_bytes, RECORDS_BYTES_MAX))
+            bytes_max = KAFKA_FETCH_BYTES_MAX if self._followers.is_kafka(replica_id) else FETCH_BYTES_MAX
+            partition.records = self._log.read(wanted.fetch_offset, min(request.max_bytes, bytes_max))
         return response
 
     async def change_voters(self, request: object, writer: MetadataWriter) -> None:
@@ -255,11 +258,6 @@ class RecordedBrokers:
             is_fenced=request.want_fence or not caught_up,
             should_shut_down=request.want_shut_down,
         )
-
-
-async def _fetch_snapshot(context: RequestContext, request: FetchSnapshotRequestData) -> object:
-    limited = msgspec.structs.replace(request, max_bytes=min(request.max_bytes, RECORDS_BYTES_MAX))
-    return await read_only_handler(ApiKey.FETCH_SNAPSHOT).handle(context, limited)
 
 
 async def _acknowledge_directories(
@@ -406,7 +404,6 @@ class ReplayServer:
         brokers = RecordedBrokers(self.cursor, self.last, self.followers, self._emit)
         overrides = {
             ApiKey.API_VERSIONS: read_only_handler(ApiKey.API_VERSIONS)._replace(handle=brokers.api_versions),
-            ApiKey.FETCH_SNAPSHOT: read_only_handler(ApiKey.FETCH_SNAPSHOT)._replace(handle=_fetch_snapshot),
             ApiKey.BROKER_REGISTRATION: Handler(brokers.register, top_level_code),
             ApiKey.BROKER_HEARTBEAT: Handler(brokers.heartbeat, top_level_code),
             ApiKey.ASSIGN_REPLICAS_TO_DIRS: Handler(_acknowledge_directories, top_level_code),
