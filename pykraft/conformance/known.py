@@ -5,6 +5,7 @@ A file has one case id per line, with an optional note after #. Apache Kafka's f
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -12,7 +13,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from pykraft.common.formats import check_format_version
-from pykraft.common.user_files import read_text
+from pykraft.common.user_files import UserFileError, read_text
 from pykraft.conformance.report import Result, Target, Verdict, outcome
 
 KNOWN: Final = Path(__file__).with_name("known")
@@ -22,7 +23,12 @@ HEADER: Final = "# pykraft known failures, format"
 
 The line is a comment, so that readers which expect no version skip it.
 """
+SHOWN_CHARACTERS_MAX: Final = 40
+_CASE_ID: Final = re.compile(r"[A-Z]-[A-Z]{1,9}-[0-9A-Z]{1,9}")
+_PATTERN: Final = re.compile(r"(?=[A-Za-z]-|.*[*?\]])[\w*?\[\]!,-]{1,80}")
+"""Matches the other entries that --case accepts: a group, an id in lower case, or a shell pattern."""
 
+log = logging.getLogger(__name__)
 
 RELAXED: Final = frozenset(
     """
@@ -103,9 +109,20 @@ class KnownFailures:
 
 
 def _read(path: Path) -> dict[str, str]:
-    """Return the note of each case id in a file."""
+    """Return the note of each case id in a file, and warn of patterns. Raises UserFileError, FormatVersionError."""
     content = read_text(path)
     if header := re.search(rf"^{HEADER} (?:(\d{{1,9}})\s*$|(.*))", content, re.MULTILINE):
         check_format_version(int(header[1]) if header[1] else header[2], FORMAT, str(path))
-    lines = (line.partition("#") for line in content.splitlines())
-    return {id_.strip(): note.strip() for id_, _, note in lines if id_.strip()}
+    notes = {}
+    for number, line in enumerate(content.splitlines(), 1):
+        entry, _, note = map(str.strip, line.partition("#"))
+        if _CASE_ID.fullmatch(entry):
+            notes[entry] = note
+        elif _PATTERN.fullmatch(entry):
+            log.warning("%s, line %d: %r has no effect: list the exact id of each case", path, number, entry)
+        elif entry:
+            raise UserFileError(
+                f"{path}, line {number}: {entry[:SHOWN_CHARACTERS_MAX]!r} is not a case id: list one id on each line,"
+                " or let --rewrite-known write a new file"
+            )
+    return notes

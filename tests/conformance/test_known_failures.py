@@ -127,6 +127,7 @@ def test_a_known_failures_file_loads_with_or_without_a_version_header(tmp_path, 
         (f"{known.HEADER} 2\n[C-MUP-02]\n".encode(), FormatVersionError, "has format version 2.*upgrade pykraft"),
         (f"{known.HEADER} two\n".encode(), FormatVersionError, "has the format version 'two'"),
         (b"C-MUP-02  # caf\xe9", UserFileError, "line 1, is not UTF-8"),
+        pytest.param(b'\n{"cases":[' + b"{}," * 999, UserFileError, "line 2: .{42} is not a case id", id="a report"),
     ],
 )
 async def test_an_unreadable_known_failures_file_raises_an_error_and_is_not_rewritten(
@@ -159,3 +160,17 @@ def test_a_multi_line_failure_note_is_saved_on_one_line(tmp_path):
     path = tmp_path / "known.txt"
     KnownFailures().write(path, [result(GROUP.cases[0], Verdict.KNOWN, expected="a request", got="an exit:\nits log")])
     assert KnownFailures.of_file(path).listed == {"C-MUP-01": "expected a request, got an exit: its log"}
+
+
+@pytest.mark.parametrize("pattern", ["C-MUP", "C-MUP-*", "c-mup-01", "*-0[12]"])
+async def test_a_pattern_among_the_known_failures_only_gets_a_warning(tmp_path, caplog, pattern):
+    path = tmp_path / "known.txt"
+    path.write_text(f"C-MUP-02\n{pattern}  # why\n")
+    assert (await run_cases(tmp_path, known_failures=path))[0] == 0
+    assert f"known.txt, line 2: {pattern!r}" in caplog.text
+
+
+def test_the_id_of_every_case_can_be_a_known_failure(tmp_path):
+    ids = {case.id for group in all_groups() for case in group}
+    (tmp_path / "known.txt").write_text("\n".join(ids))
+    assert KnownFailures.of_file(tmp_path / "known.txt").listed.keys() == ids
