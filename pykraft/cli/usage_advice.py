@@ -7,8 +7,17 @@ import re
 import shlex
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
+from typing import Final
 
 from pykraft.common.spelling import nearest, unit_note
+
+_ELSEWHERE: Final = {
+    ("pykraft log", "replay"): "`pykraft log serve` replays a log to brokers",
+    ("pykraft conformance broker", "--bootstrap-server"): (
+        "this suite starts its broker itself, and `pykraft conformance endpoint` tests a running one"
+    ),
+}
+"""The advice for a word that is wrong for a command, and whose job another of pykraft's commands does."""
 
 
 class CompleteError(argparse.ArgumentError):
@@ -30,6 +39,8 @@ def unknown_options(parser: argparse.ArgumentParser, words: Sequence[str]) -> ar
 
 def _instead_of(parser: argparse.ArgumentParser, flag: str) -> Iterator[str]:
     """Yield what to write instead of an unknown option, the best first."""
+    if advice := _ELSEWHERE.get((parser.prog, flag)):
+        yield advice
     flags = parser._option_string_actions
     spellings = [each for each, action in flags.items() if not _abbreviates(each, action)]
     if len(flag) > len("-x") and (meant := nearest(flag, spellings)):
@@ -55,12 +66,12 @@ def _commands(parser: argparse.ArgumentParser) -> list[str]:
     return [name for each in parser._actions if isinstance(each, argparse._SubParsersAction) for name in each.choices]
 
 
-def invalid_choice(action: argparse.Action, value: str) -> argparse.ArgumentError:
+def invalid_choice(parser: argparse.ArgumentParser, action: argparse.Action, value: str) -> argparse.ArgumentError:
     """Return the error for a value, or a subcommand, that is not among the choices."""
     choices = list(map(str, action.choices or ()))
     meant = nearest(value, choices)
     hint = f"did you mean {meant!r}?" if meant else _about_commas(action, value) or f"choose from {', '.join(choices)}"
-    return CompleteError(action, f"invalid choice: {value!r}; {hint}")
+    return CompleteError(action, f"invalid choice: {value!r}; {_ELSEWHERE.get((parser.prog, value), hint)}")
 
 
 def invalid_value(action: argparse.Action, text: str, error: argparse.ArgumentError) -> argparse.ArgumentError:

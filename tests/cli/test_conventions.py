@@ -131,6 +131,8 @@ def test_a_command_group_without_a_subcommand_lists_its_subcommands(name: str, c
         ("contoller", "invalid choice: 'contoller'; did you mean 'controller'?"),
         ("log veiw x", "invalid choice: 'veiw'; did you mean 'view'?"),
         ("lab xyz", "invalid choice: 'xyz'; choose from migrate, up, down, launcher"),
+        ("log replay x", "`pykraft log serve` replays a log to brokers"),
+        ("conformance broker --bootstrap-server a:1", "`pykraft conformance endpoint` tests a running one"),
         ("lab up --mode kraf", "did you mean 'kraft'?"),
         ("--verison", "did you mean --version?"),
         ("log image x --untill=3", "pykraft log image: error: unrecognized arguments: --untill; did you mean --until?"),
@@ -142,6 +144,12 @@ def test_a_command_group_without_a_subcommand_lists_its_subcommands(name: str, c
 )
 def test_a_typo_gets_a_suggestion(words: str, message: str, capsys) -> None:
     assert error_of(words, capsys).splitlines()[-1].partition("; example: ")[0].endswith(message)
+
+
+@pytest.mark.parametrize("command", ["diagnose", "history", "dump", "follow"])
+def test_an_address_in_place_of_a_log_gets_the_option_for_running_controllers(command, capsys):
+    assert main.main(["log", command, "c1:9093"]) == 2
+    assert "--bootstrap-controller c1:9093" in capsys.readouterr().err
 
 
 def test_the_help_groups_the_commands_by_task() -> None:

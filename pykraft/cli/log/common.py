@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 import shutil
 import sys
 from collections.abc import Sequence
@@ -68,6 +69,10 @@ def is_live(options: argparse.Namespace, given: Sequence[Path] | None = None) ->
     if has_path == has_quorum:
         hint = ", not both" if has_path else ""
         raise UsageError(f"name the path of a log or give --bootstrap-controller{hint}")
+    if has_path and hasattr(options, "bootstrap_controller"):
+        for path in [options.log] if given is None else given:
+            if re.fullmatch(r"[^/]+:\d+", str(path)) and not path.exists():
+                raise UsageError(f"{path} does not exist: for running controllers, give --bootstrap-controller {path}")
     if has_path and getattr(options, "command_config", None) is not None:
         raise UsageError("--command-config is for --bootstrap-controller: leave it out to read a path")
     return has_quorum
