@@ -38,6 +38,7 @@ from pykraft.log_tools.anonymise import Names, drop_unknown_fields
 from pykraft.log_tools.reader import Checkpoint, NotALogError, Progress, RecordError, StoredLog
 from pykraft.log_tools.record_text import type_name
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, unknown_type
+from pykraft.log_tools.verify import Finding, first_new_finding
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import AnyStruct, Message
@@ -115,6 +116,8 @@ class EditReport:
     dropped: int = 0
     changed: int = 0
     left_out: list[str] = field(default_factory=list)
+    contradiction: Finding | None = None
+    """The first defect that the copy has because records were dropped."""
 
 
 class Editor:
@@ -302,6 +305,8 @@ def edit(
             shutil.rmtree(part)
         else:
             part.unlink(missing_ok=True)
+    if edits.drop:
+        editor.report.contradiction = first_new_finding(log, target, editor.new_end, progress)
     return editor.report
 
 

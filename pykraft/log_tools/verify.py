@@ -6,7 +6,7 @@ Unlike the normal readers, it continues after a damaged batch, so that one run r
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
@@ -43,6 +43,16 @@ class Finding(NamedTuple):
     offset: int | None
     position: int
     text: str
+
+    @property
+    def line(self) -> str:
+        """The defect and its place, as one line of text."""
+        offset = "unknown" if self.offset is None else self.offset
+        return f"{self.path}: offset {offset}, byte {self.position}: {self.text}"
+
+    def to_json(self) -> dict[str, object]:
+        """Return the object that --json prints."""
+        return {"file": str(self.path), "offset": self.offset, "position": self.position, "finding": self.text}
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,6 +258,29 @@ class Verifier:
         if state is not None and latest is not None and state.leader_epoch < latest:
             text = f"leader epoch {state.leader_epoch}, the log has been written in epoch {latest}"
             yield Finding(self._log.root / QUORUM_STATE_NAME, None, 0, text)
+
+
+def first_new_finding(
+    original: StoredLog, copy: Path, new_offset: Callable[[int], int], progress: Progress | None = None
+) -> Finding | None:
+    """Return the first defect of an edited copy at a place where the original log has none. Raises OSError.
+
+    `new_offset` maps an offset in the original's segments to the offset in the copy.
+    """
+    if not copy.is_dir():  # The name of a single file does not say what it holds.
+        checkpoints = tuple(Checkpoint(end, copy) for end, _ in original.checkpoints[:1])
+        edited = StoredLog(copy, () if checkpoints else (copy,), checkpoints)
+    else:
+        edited = StoredLog.at(copy)
+    findings = Verifier(edited, progress).findings()
+    if (first := next(findings, None)) is None:
+        return None
+    earlier = {
+        (True, new_offset(offset)) if path in original.segments and offset is not None else (False, offset)
+        for path, offset, _, _ in Verifier(original, progress).findings()
+    }
+    new = (each for each in chain([first], findings) if (each.path in edited.segments, each.offset) not in earlier)
+    return next(new, None)
 
 
 class _Replay:

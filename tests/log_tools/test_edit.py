@@ -25,6 +25,7 @@ from pykraft.protocol.messages.voters_record import VotersRecord
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
+from tests.log_tools.logs import Log, change, objects, topic
 from tests.log_tools.samples import CONTROLLER_DATA, CONTROLLER_LOG, RELEASES, SEGMENT, batches, recorded
 
 
@@ -287,3 +288,18 @@ def test_log_edit_rejects_an_existing_output_path_and_unknown_record_types_to_dr
     ):
         with pytest.raises(ValueError, match=f"{re.escape(repr(entry))} is neither a record type {meant}"):
             Edits(drop=(entry,)).drops()
+
+
+@pytest.mark.parametrize("options", [[], ["--renumber"], ["--anonymise"]], ids=str)
+@pytest.mark.parametrize("is_file", [False, True])
+def test_a_drop_names_the_first_contradiction_that_the_original_lacks(tmp_path, capsys, options, is_file):
+    (tmp_path / "log").mkdir()
+    log = Log(tmp_path / "log")
+    log.add(NoOpRecord(), change("unknown", 0, leader=1))
+    log.add(*topic("a", [1, 2]))
+    source = StoredLog.at(log.path).segments[0] if is_file else log.path
+    drop = "--drop", "NO_OP_RECORD", *options
+    [harmless] = objects(capsys, "edit", source, tmp_path / "harmless", *drop)
+    [harmful] = objects(capsys, "edit", source, tmp_path / "harmful", *drop, "--drop", "TOPIC_RECORD")
+    _, caused = objects(capsys, "verify", tmp_path / "harmful", code=1)
+    assert (harmless.get("contradiction"), harmful["contradiction"]) == (None, caused)

@@ -43,7 +43,7 @@ def add_edit(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="TYPE|OFFSET|FIRST-LAST",
-        help="replace these records with NoOpRecords; can be repeated",
+        help="replace these records with NoOpRecords, and warn if the copy then contradicts itself; can be repeated",
     )
     mapping_options(parser)
     option("--anonymise", action="store_true", help="replace names and hosts with pseudonyms, and remove secrets")
@@ -55,7 +55,7 @@ def add_edit(parser: argparse.ArgumentParser) -> None:
     )
     option("--renumber", action="store_true", help="remove the dropped records, and renumber offsets and broker epochs")
     skip_unknown_option(parser)
-    json_option(parser, "print the counts of records as one JSON object")
+    json_option(parser, "print the counts of records, and any contradiction, as one JSON object")
     parser.set_defaults(func=run_edit)
 
 
@@ -75,11 +75,15 @@ def run_edit(options: argparse.Namespace) -> int:
     if options.pseudonyms is not None:
         _write_pseudonyms(options.pseudonyms, names, options.target)
     if options.json:
-        print(json.dumps(asdict(report)))
+        fields = asdict(report)
+        del fields["contradiction"]
+        print(json.dumps(fields | ({"contradiction": report.contradiction.to_json()} if report.contradiction else {})))
     else:
         for left_out in report.left_out:
             say(f"snapshot omitted, because it cannot be rebuilt from the edited log: {left_out}")
         say(f"{report.records} records, {report.dropped} dropped, {report.changed} changed: {options.target}")
+    if report.contradiction is not None:
+        say(f"warning: without the dropped records, the copy fails `pykraft log verify`: {report.contradiction.line}")
     return DONE
 
 

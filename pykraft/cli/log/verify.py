@@ -34,11 +34,7 @@ def run_verify(options: argparse.Namespace) -> int:
         verifier = Verifier(log, bar)
         for finding in verifier.findings():
             count += 1
-            path, offset, position, text = finding.path, finding.offset, finding.position, finding.text
-            if options.json:
-                print(json_text({"file": str(path), "offset": offset, "position": position, "finding": text}))
-            else:
-                print(f"{path}: offset {'unknown' if offset is None else offset}, byte {position}: {text}")
+            print(json_text(finding.to_json()) if options.json else finding.line)
     files = len(log.segments) + len(log.checkpoints)
     checked = counted(files, "file"), counted(verifier.batches, "batch", "batches"), counted(verifier.records, "record")
     say(f"{', '.join(checked)}: {counted(count, 'finding') if count else 'no findings'}")
