@@ -150,3 +150,13 @@ def test_a_quorum_of_separately_started_controllers_supports_failover_but_not_sh
         for spanning in (q.requests, q.mark, lambda: q.on("BrokerHeartbeat", drop=True)):
             with pytest.raises(ValueError, match="started separately"):
                 spanning()
+
+
+@pytest.mark.integration
+@pytest.mark.expiry
+def test_the_log_of_a_failover_names_the_new_role_of_each_voter(kraft_quorum, caplog):
+    q = kraft_quorum
+    with caplog.at_level("INFO", "pykraft"):
+        leader = q.wait_leader(other_than=q.kill_leader()).node_id
+    assert f"Node {leader} moves from Candidate to Leader" in caplog.text
+    assert f"to Follower of {leader}" in caplog.text

@@ -394,7 +394,10 @@ class QuorumDriver:
                 event = self._after_leader_change(event, appended_in)
             pending = [event]
             while pending:
+                role, epoch = self.role, self.epoch
                 effects = self._quorum.step(pending.pop(0), self._quorum_ms())
+                if (role, epoch) != (self.role, self.epoch):
+                    self._log_transition(role)
                 # Effects also complete other requests: cancelling this one must not interrupt them.
                 with trio.CancelScope(shield=True):
                     for effect in effects:
@@ -404,6 +407,12 @@ class QuorumDriver:
         finally:
             self._stepping.release()
         self._rescheduled.set()
+
+    def _log_transition(self, before: Role) -> None:
+        other = {Role.FOLLOWER: f" of {self.leader_id}", Role.VOTED: f" for {self.voted_id}"}.get(self.role, "")
+        log.info(
+            "Node %d moves from %s to %s%s in epoch %d.", self.node_id, before.value, self.role.value, other, self.epoch
+        )
 
     def _after_leader_change(self, flushed: LogFlushed, epoch: int) -> LogFlushed:
         """Correct a LogFlushed event from an earlier epoch, since the log may have been truncated or extended."""
