@@ -60,3 +60,8 @@ def _html(node: Node) -> str:
         return f"<{node.tag}{attributes}>{text}</{node.tag}>"
     end = "" if node.tag in _EMPTY else f"{to_html(node.children)}</{node.tag}>"
     return f"<{node.tag}{attributes}>{end}"
+
+
+def with_code(text: str) -> list[Node]:
+    """Return the parts of a text, with a `code` element for each part between backticks."""
+    return [e("code", part) if at % 2 else part for at, part in enumerate(text.split("`"))]

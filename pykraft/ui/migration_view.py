@@ -8,7 +8,7 @@ from typing import Final
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.formatting import clock
 from pykraft.migration_tools.status import StageName, StageState, StageStatus, StatusFacts, stages, verdict
-from pykraft.ui.elements import Element, Node, e, shortened
+from pykraft.ui.elements import Element, Node, e, shortened, with_code
 from pykraft.ui.live_state import Lag, LiveState, ZooKeeperView
 from pykraft.ui.tracks import Election
 
@@ -66,10 +66,12 @@ def _stages(image: MetadataImage, elections: Sequence[Election], present: LiveSt
 
 
 def _stage(stage: StageStatus) -> Element:
-    lines = [e("li", e("code", text.strip()) if text.startswith(" ") else text) for text in stage.steps]
+    lines = [
+        e("li", e("code", text.strip())) if text.startswith(" ") else e("li", *with_code(text)) for text in stage.steps
+    ]
     steps = e("ul", *lines) if lines else None
     state = e("span", stage.state, class_=_TONES.get(stage.state))
-    return e("li", e("b", stage.stage), state, e("div", e("p", e("bdi", stage.detail)), steps))
+    return e("li", e("b", stage.stage), state, e("div", e("p", e("bdi", *with_code(stage.detail))), steps))
 
 
 def _curve(lags: Sequence[Lag]) -> Element:

@@ -10,7 +10,7 @@ from pykraft.common.wording import and_more, counted
 from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
 from pykraft.log_tools.diagnosis.report import Diagnosis
 from pykraft.ui.address import ClusterAddress
-from pykraft.ui.elements import Element, Node, e, shortened
+from pykraft.ui.elements import Element, Node, e, shortened, with_code
 
 PROBLEMS_MAX: Final = 20
 TOPICS_MAX: Final = 4
@@ -42,13 +42,13 @@ def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
             "li",
             e("bdi", _LABELS.get(problem.kind.level, "") + shortened(problem.text(found.timestamp_ms), TEXT_MAX)),
             e("small", *_members(problem, address)) if problem.subjects[0].topic is not None else None,
-            e("small", *_with_code(shortened(problem.explanation.repair, TEXT_MAX)), *_history(problem, address)),
+            e("small", *with_code(shortened(problem.explanation.repair, TEXT_MAX)), *_history(problem, address)),
             class_=problem.kind.tone or problem.kind.level,
         )
         for problem in shown[:PROBLEMS_MAX]
     ]
     if left := len(shown) - len(items):
-        items.append(e("li", e("small", *_with_code(f"{and_more(left)}; `pykraft log diagnose` prints all"))))
+        items.append(e("li", e("small", *with_code(f"{and_more(left)}; `pykraft log diagnose` prints all"))))
     return e("div", head, e("ul", *items, aria_label=title, tabindex=0), class_="problems")
 
 
@@ -63,11 +63,6 @@ def _summary(problems: Sequence[Problem]) -> Iterator[Element]:
         noun = f"more {nouns[kind]}" if is_rest else nouns[kind]
         subject = "" if noun == "cluster" else counted(count, noun)
         yield e("span", f"{subject} {KINDS[kind].short}".strip(), class_=KINDS[kind].tone)
-
-
-def _with_code(text: str) -> Iterator[Node]:
-    for at, part in enumerate(text.split("`")):
-        yield e("code", part) if at % 2 else part
 
 
 def _history(problem: Problem, address: ClusterAddress) -> Iterator[Node]:

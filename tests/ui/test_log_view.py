@@ -62,6 +62,13 @@ def test_the_url_preserves_the_selected_offset_and_filter(link: str, open_page: 
     expect(page.locator(".grid tbody th")).to_have_count(3)
 
 
+def test_the_left_arrow_key_steps_from_the_newest_change_to_the_one_before(link: str, open_page: Open) -> None:
+    page = open_page(link)
+    expect(page.locator("header")).to_contain_text("Change 33 of 33")
+    page.keyboard.press("ArrowLeft")
+    expect(page.locator("header")).to_contain_text("Change 32 of 33")
+
+
 def test_arrow_keys_step_between_changes(link: str, open_page: Open) -> None:
     page = open_page(link + "?at=86")
     page.keyboard.press("ArrowLeft")

@@ -158,7 +158,8 @@ addEventListener("keydown", (event) => {
   const slider = document.querySelector("input[type=range]");
   if (!steps || !slider || event.target.matches("input") || event.altKey || event.ctrlKey || event.metaKey) return;
   event.preventDefault();
-  slider.value = Number(slider.value) + steps;
+  // The last position follows new changes, and shows the same change as the one before it.
+  slider.value = Math.min(Number(slider.value), Number(slider.max) - 1) + steps;
   show(formQuery(slider.form), "same");
 });
 addEventListener("popstate", () => show(place(), "none"));
