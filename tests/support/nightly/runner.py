@@ -50,17 +50,16 @@ def run_job(job, history, seed, commit_id, timeout_s):
 
 @contextmanager
 def _running(command, variables):
-    """Yield a process, and interrupt it afterwards if it still runs."""
+    """Yield a process, and afterwards interrupt and then kill whatever is left of its process group."""
     environment = os.environ | variables
     with subprocess.Popen(command, cwd=HOME, env=environment, stdin=subprocess.DEVNULL, process_group=0) as process:
         try:
             yield process
         finally:
             for number in (signal.SIGINT, signal.SIGKILL):
-                if process.poll() is None:
+                with suppress(ProcessLookupError, PermissionError, subprocess.TimeoutExpired):
                     os.killpg(process.pid, number)
-                    with suppress(subprocess.TimeoutExpired):
-                        process.wait(CLEAN_UP_S)
+                    process.wait(CLEAN_UP_S)
 
 
 def _unreported(job, found, code, command, begun_s):

@@ -1,0 +1,35 @@
+"""SIGTERM to `tools/test` ends every process that it has started."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tools.release_history.commits import ROOT
+
+PYTHON = f"""#!{sys.executable}
+import subprocess, sys
+if "tests.support.workers" in sys.argv:
+    print(1, 1, 1)
+else:
+    with subprocess.Popen(["sleep", "100"], start_new_session=True):
+        print("started", flush=True)
+"""
+"""Stands in for a test run that starts a JVM."""
+
+
+@pytest.mark.integration
+@pytest.mark.skipif(not shutil.which("ps"), reason="needs ps")
+@pytest.mark.parametrize("tier", ["kafka", "upgrade"])
+def test_sigterm_also_ends_a_grandchild_in_a_session_of_its_own(tmp_path, tier):
+    scripts = {"tools/test": (ROOT / "tools/test").read_text(), "tools/setup": "", ".venv/bin/python": PYTHON}
+    for name, text in scripts.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    with subprocess.Popen([tmp_path / "tools/test", tier], stdout=subprocess.PIPE, text=True) as run:
+        assert run.stdout.readline() == "started\n"
+        run.terminate()
+        run.communicate(timeout=50)  # The pipe stays open for as long as any of the processes runs.
+    assert run.returncode != 0
