@@ -13,7 +13,7 @@ import trio
 
 from pykraft.conformance.case import Mutant, on
 from pykraft.conformance.report import Verdict
-from tests.conformance.broker_runs import QUICK, run_cases
+from tests.conformance.broker_runs import run_cases
 
 ALTERED: Final[dict[str, Mutant]] = {
     "B-HB-05": on("BrokerHeartbeat", every=5, change_request={"broker_epoch": 3}),
@@ -22,13 +22,16 @@ ALTERED: Final[dict[str, Mutant]] = {
     "B-SHD-06": on("BrokerRegistration", change_request={"previous_broker_epoch": 5}),
 }
 """Broker defects, by the id of the case that must detect each."""
+RESPONSE_TIMEOUT_S: Final = 2.0
+"""B-FLT-01 and B-FWD-03 make the broker retry a forwarded request six times, and its backoffs alone take 0.51 s."""
+QUIET_PERIOD_S: Final = 0.1
 
 pytestmark = pytest.mark.nightly  # takes a minute
 
 
 @pytest.mark.parametrize("case", ALTERED)
 def test_the_broker_suite_detects_a_defect_injected_into_the_brokers_requests(tmp_path: Path, case: str) -> None:
-    results = trio.run(run_cases, tmp_path, "B-*", ALTERED[case], *QUICK).results
+    results = trio.run(run_cases, tmp_path, "B-*", ALTERED[case], RESPONSE_TIMEOUT_S, QUIET_PERIOD_S).results
     failed = [each.id for each in results if each.verdict is not Verdict.PASS]
     assert case in failed
     # A wrong epoch may also fail the controller failover cases (B-LDR).

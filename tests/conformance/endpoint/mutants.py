@@ -63,6 +63,12 @@ def _skip_begun_batch(request, response):
             partition.records = b"".join(batch for batch in batches if read_header(batch).base_offset >= (offset or 0))
 
 
+def _leave_instead_of_pausing(request):
+    """Without an instance id, the epoch -2 is an invalid request, and accepting that would be a second defect."""
+    if request.member_epoch == -2 and request.instance_id is not None:
+        request.member_epoch = -1
+
+
 MUTANTS = {
     "ignores sequence numbers": reads(K.PRODUCE, "records", _without_producer),
     "accepts any acks": reads(K.PRODUCE, "acks", lambda acks: min(acks, 1)),
@@ -91,9 +97,7 @@ MUTANTS = {
     "forgets a member instead of fencing it": error(
         K.CONSUMER_GROUP_HEARTBEAT, E.FENCED_MEMBER_EPOCH, E.UNKNOWN_MEMBER_ID
     ),
-    "removes a static member that pauses": reads(
-        K.CONSUMER_GROUP_HEARTBEAT, "member_epoch", lambda e: -1 if e == -2 else e
-    ),
+    "removes a static member that pauses": Mutant(K.CONSUMER_GROUP_HEARTBEAT, before=_leave_instead_of_pausing),
     "commits instead of aborting": reads(K.END_TXN, "committed", lambda _: True),
     "lets a fenced producer believe its commit": error(K.END_TXN, E.PRODUCER_FENCED, E.NONE),
     "returns unstable offsets": reads(K.OFFSET_FETCH, "require_stable", lambda _: False),
