@@ -78,7 +78,7 @@ async def test_a_change_made_and_reverted_during_a_reconcile_is_reverted_in_zook
 async def test_a_reconcile_advances_the_migration_znodes_offset_only_with_its_last_write(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """`migration status` and `migration back` assume that ZooKeeper is complete up to the offset in /migration."""
+    """`migration status` and `rollback` assume that ZooKeeper is complete up to the offset in /migration."""
     server = zookeeper()
 
     def stored() -> object:
