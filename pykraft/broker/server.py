@@ -113,9 +113,7 @@ class BrokerServer:
                 self.port_holder.callback(HeldPort(each.host, each.port).close)
 
     def raise_failure(self) -> NoReturn:
-        """Raise the broker's failure as SimulatedBrokerError, and clear it so that `running` does not raise it
-        again.
-        """
+        """Raise the broker's failure as SimulatedBrokerError, and clear it so that `running` does not repeat it."""
         with self.state.changed:  # A rejected broker sets its `failure` before its tasks have ended.
             self.state.changed.wait_for(lambda: self._last_failure is self.state.failure, WAIT_TIMEOUT_S)
         self.raised_failure, self.state.failure = self.state.failure, None

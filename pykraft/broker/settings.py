@@ -190,9 +190,7 @@ def _check_values(config: KafkaConfig, release: Release) -> None:
 
 
 def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> ControllerConfig:
-    """Return a broker's configuration as a `ControllerConfig`, which the controller's checks need. Raises
-    ConfigError.
-    """
+    """Return a broker's configuration as a `ControllerConfig`, for the controller's checks. Raises ConfigError."""
     release = Release.from_text(broker.release)
     check_settings(properties, release, warn=False)
     rack = {} if broker.rack is None else {"broker.rack": broker.rack}

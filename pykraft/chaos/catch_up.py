@@ -113,8 +113,7 @@ class CatchUp:
         return has_grown
 
     def offer_further_input(self, now_s: float) -> None:
-        """Start a second waiting period with extra input, for clients that may be idle only because the input has
-        stopped.
+        """Start a second wait with extra input, for clients that may be idle only because the input has stopped.
 
         Does nothing while a consumer is still making progress. The caller then writes input records until `advance`
         returns DECIDED.
@@ -125,9 +124,7 @@ class CatchUp:
 
     @property
     def _tested_service(self) -> Service | None:
-        """The application's progress tracker (`Service`) once `offer_further_input` has extended the wait, else
-        None.
-        """
+        """The application's progress tracker once `offer_further_input` has extended the wait, else None."""
         return self._service if self._further_input_s > -math.inf else None
 
     def advance(
@@ -213,8 +210,7 @@ class CatchUp:
         return len(self._ledger.consumers.commits) + len(self._ledger.consumers.without_commits()) == 1
 
     def _owed(self, group: GroupCommits, lags: list[Lag]) -> list[Lag]:
-        """Filter a group's `lags`, dropping the partitions whose uncommitted records are known to have reached the
-        output.
+        """Drop from a group's `lags` the partitions whose uncommitted records are known to have reached the output.
 
         Nothing is dropped after a failed commit, before extra input is offered, or if there are several consumer groups
         or standalone consumers.
@@ -271,9 +267,7 @@ class CatchUp:
     def _unless_habit(
         self, stalls: Sequence[Evidence | Doubt], group: GroupCommits | None = None
     ) -> Sequence[Evidence | Doubt]:
-        """Return `stalls`, or a `Doubt` (inconclusive result) if the application pauses this long even without
-        faults.
-        """
+        """Return `stalls`, or a `Doubt` if the application pauses this long even without faults."""
         return (self._habits(group) or stalls) if stalls else stalls
 
     def _habits(self, group: GroupCommits | None) -> list[Doubt]:

@@ -102,16 +102,13 @@ class GroupCommits:
         return step > 0
 
     def adopt(self, stored: Mapping[tuple[str, int], int], now_s: float) -> None:
-        """Advance the tracked offsets to those `stored` at the coordinator. A commit may succeed but lose its
-        response.
-        """
+        """Advance the offsets to those `stored` at the coordinator. A commit may succeed but lose its response."""
         for key, each in self._partitions.items():
             if (offset := stored.get((each.topic, key.partition), -1)) > each.offset:
                 self.add(key, offset, now_s)
 
     def lags(self, wanted: Mapping[TopicPartition, int], count: Callable[[TopicPartition, int], int]) -> list[Lag]:
-        """Return a `Lag` for each partition in which the group has not committed all records before the `wanted`
-        offset.
+        """Return a `Lag` for each partition in which the group has not committed all records before `wanted`.
 
         `count(partition, offset)` returns the number of consumable records from that offset on.
         """

@@ -410,9 +410,7 @@ class Consumers:
             yield from (each for each in best.values() if max(each.offset, bounds.start) < each.wanted)
 
     def sample(self, current: Mapping[PartitionName, Bounds], since_s: float, now_s: float) -> None:
-        """Update `longest_stall_s`, the longest time for which a consumer made no progress although records were
-        available.
-        """
+        """Update `longest_stall_s`, the longest time that a consumer made no progress while records were available."""
         before, self._behind_since_s = self._behind_since_s, {}
         for consumer in self.behind(current, since_s):
             if consumer.may_be_done:

@@ -101,8 +101,7 @@ class Ledger:
         self.handovers.append(Handover(occasion, now_s, committed, fetched, killed_after_s))
 
     def on_restart(self, open_peers: Container[str]) -> None:
-        """Record that an application process was terminated for a restart. Call `on_handover` first, which sets the
-        time.
+        """Record that an application process was ended for a restart. Call `on_handover` first, which sets the time.
 
         `open_peers` has the peer addresses of the surviving instances' connections.
         """
@@ -122,9 +121,7 @@ class Ledger:
         return self.bounds.get(key) or Bounds(key.topic_id, 0, 0, 0)
 
     def read_bounds(self, topic_ids: dict[str, bytes]) -> dict[PartitionName, Bounds]:
-        """Return the log start, high watermark and last stable offset of each existing partition that consumers
-        read.
-        """
+        """Return the log start, high watermark and last stable offset of each existing, consumed partition."""
         return {
             (topic, partition): self.bounds_of(TopicPartition(topic_ids[topic], partition))
             for topic, partition in self.consumers.partitions
@@ -140,9 +137,7 @@ class Ledger:
         }
 
     def evidence(self) -> Iterator[Evidence | Doubt]:
-        """Yield `Evidence` for lost, duplicated, reordered or abandoned records, and a `Doubt` for inconclusive
-        cases.
-        """
+        """Yield `Evidence` for lost, duplicated, reordered or abandoned records, and a `Doubt` for unclear cases."""
         topics = defaultdict[str, list[PartitionWrites]](list)
         for writes in self.writes.values():
             topics[writes.topic].append(writes)
@@ -152,9 +147,7 @@ class Ledger:
             yield from TopicWrites(partitions, len(self.restarts), rebalances_s, may_reprocess=may_reprocess).evidence()
 
     def unused(self) -> Iterator[Doubt]:
-        """Yield a `Doubt` that marks checks as not applicable if the application used no producer, commit or
-        transaction.
-        """
+        """Yield a `Doubt` for checks that do not apply if the application used no producer, commit or transaction."""
         if not self.attempts:
             yield Doubt(("lost", "duplicated", "reordered", "abandoned"), "the application produced no record")
         if not self.consumers.commits:
@@ -174,9 +167,7 @@ class Ledger:
         return list(self.transactions.left_open(since_s, lambda key: self.bounds_of(key).stable))
 
     def has_orphans(self) -> bool:
-        """Return whether a transaction left open by a stopped application instance still blocks the last stable
-        offset.
-        """
+        """Return whether a transaction left open by a stopped instance still blocks the last stable offset."""
         return self.transactions.has_orphans(lambda key: self.bounds_of(key).stable)
 
     def of_records(self, found: Iterable[tuple[bytes, Evidence]]) -> list[Evidence]:

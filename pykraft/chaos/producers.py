@@ -184,8 +184,7 @@ class Producers:
         return sorted({each.client for each in quiet if not self._was_replaced(each, each.success_s)})
 
     def possible_drops(self) -> Iterator[Doubt]:
-        """Yield a `Doubt` (an inconclusive check) for each sign that a producer dropped records that no broker
-        received.
+        """Yield a `Doubt` for each sign that a producer dropped records that no broker received.
 
         One sign is an unusual pause in its writes that is too long to be explained by queueing. The other is a
         reconnect by a non-idempotent producer that has had no failed Produce request to show whether it retries.

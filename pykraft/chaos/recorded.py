@@ -279,9 +279,7 @@ class _Incident:
                     self._add("release_replicas", broker=key, partitions={name[0]: [name[1]]})
 
     def _hold(self, key: int, name: tuple[str, int], lag: _Lag) -> bool:
-        """Return whether reproducing a replica's lag needs a `hold_replicas` fault, and add it unless already
-        active.
-        """
+        """Return whether reproducing a replica's lag needs a `hold_replicas` fault, and add it unless it is active."""
         is_needed = (lag.is_slow or lag.has_dropped_out) and self._brokers[key].is_known
         if is_needed and not lag.is_held:
             options = {"broker": key, "partitions": {name[0]: [name[1]]}}

@@ -63,9 +63,7 @@ class Recorder:
         self.transaction_s = 0.0
         """The longest transaction timeout that a client requested. `session_s` is the longest group session timeout."""
         self.heard_s: dict[str, float] = {}
-        """Maps each connection's peer address, and each group member's id, to the arrival time of its latest
-        request.
-        """
+        """Maps each connection's peer address, and each group member's id, to the time of its latest request."""
         self.first_records_s: dict[str, float] = {}
         """By peer address, the time at which a connection first produced or fetched."""
         self._input = written
@@ -78,9 +76,7 @@ class Recorder:
         A request without a response keeps the connection's previous number.
         """
         self._owned: dict[str, object] = {}
-        """The owned partitions that each group member last reported in ConsumerGroupHeartbeat (KIP-848), by
-        member id.
-        """
+        """The owned partitions that each group member last reported in ConsumerGroupHeartbeat, by member id."""
         self._leader_of = leader_of
         self._begin_offsets: dict[TopicPartition, int] = {}
         self._epoch_s = real_time.time() - real_time.monotonic()

@@ -29,9 +29,7 @@ BACKOFF_S_MAX: Final = 1.0
 
 
 class Send(NamedTuple):
-    """One record in a produced batch. `turn` identifies the period between restarts or rebalances in which it
-    was sent.
-    """
+    """One record in a produced batch. `turn` is the period between restarts or rebalances in which it was sent."""
 
     writes: PartitionWrites
     attempt: Attempt

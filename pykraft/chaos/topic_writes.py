@@ -95,9 +95,7 @@ class TopicWrites:
             yield content if content in self._once else (writes, content, 0 if writes.has_append_time else timestamp)
 
     def evidence(self) -> Iterator[Evidence | Doubt]:
-        """Yield `Evidence` for lost, duplicated, reordered or abandoned records, and a `Doubt` for inconclusive
-        cases.
-        """
+        """Yield `Evidence` for lost, duplicated, reordered or abandoned records, and a `Doubt` for unclear cases."""
         yield from self._aborted()
         if self._is_ambiguous:
             yield Doubt(("duplicated",), f"{self._partitions[0].topic} has equal records, of which some may be retries")
@@ -161,9 +159,7 @@ class TopicWrites:
             yield _evidence("lost", what, *_explain_loss(send), attempt, _Place(send.writes, send.offset))
 
     def _has_later_success(self, send: Send) -> bool:
-        """Return whether the application wrote to the partition successfully after a send, without a restart in
-        between.
-        """
+        """Return whether the application wrote to the partition successfully after a send, with no restart between."""
         return self._success_s.get((send.writes, send.attempt.incarnation), 0) > send.attempt.ended_s
 
     def _had_time_to_retry(self, send: Send) -> bool:

@@ -107,9 +107,7 @@ class Tracer:
         return self._evidence("missing", record, what, remedies.REWIND, results[-1][1].arrived_s, Harm.NONE)
 
     def _never_fetched(self, record: Input) -> Evidence | None:
-        """Return evidence if no consumer fetched the record, as when a commit skipped it or its partition was
-        unassigned.
-        """
+        """Return evidence if nobody fetched the record, as when a commit skipped it or its partition was unassigned."""
         if self._ledger.consumers.was_sent(record.key, record.offset):
             return None
         what = "{records} {were} never fetched"
@@ -198,9 +196,7 @@ class Tracer:
                 yield self._evidence("repeated", record, what, remedies.ATOMIC_RESULT, record.time_s, Harm.NONE)
 
     def _results(self, record: Input) -> list[tuple[PartitionWrites, Attempt]]:
-        """Return the produced batches that contain a record's id, in output topics and topics that the application
-        reads.
-        """
+        """Return the produced batches with a record's id, in output topics and topics that the application reads."""
         on_the_way = {*self._output.topics, *(topic for topic, _ in self._ledger.consumers.partitions)}
         return [(writes, attempt) for writes, attempt in self._attempts[record.number] if writes.topic in on_the_way]
 

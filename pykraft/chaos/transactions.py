@@ -53,16 +53,12 @@ class Transactions:
                 self._orphans.append(first)
 
     def on_pause(self) -> None:
-        """Mark all open transactions as possibly ended: the coordinator may abort them while the application is
-        paused.
-        """
+        """Mark open transactions as possibly ended: the coordinator may abort them while the application is paused."""
         for transaction in self._open.values():
             transaction.was_told_to_end = True
 
     def has_orphans(self, stable_offset: Callable[[TopicPartition], int]) -> bool:
-        """Return whether a transaction left open by a stopped application instance still blocks the last stable
-        offset.
-        """
+        """Return whether a transaction left open by a stopped instance still blocks the last stable offset."""
         return any(stable_offset(key) <= offset for _, key, offset in self._orphans)
 
     def _use(self, transactional_id: str, client: str, arrived_s: float) -> _Open | None:

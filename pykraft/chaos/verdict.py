@@ -123,9 +123,7 @@ def fault_row(fault: Cause, begun_s: float, absences: Sequence[tuple[float, floa
 
 
 def _doubts_of_the_course(history: History) -> Iterator[Doubt]:
-    """Yield the reasons why the chaos run itself leaves checks inconclusive, such as an early end, most serious
-    first.
-    """
+    """Yield why the chaos run itself leaves checks inconclusive, such as an early end, most serious first."""
     yield from (Doubt(KINDS, reason, voids_run=True) for reason in _reasons_against_any_verdict(history))
     yield from history.ledger.unused()
     if history.ledger.is_restarting:
@@ -163,9 +161,7 @@ def _reasons_against_any_verdict(history: History) -> Iterator[str]:
 
 
 def _observed(history: History) -> Iterator[Evidence | Doubt]:
-    """Yield each problem (`Evidence`) and inconclusive check (`Doubt`) from the requests, logs, output and exit
-    status.
-    """
+    """Yield each problem and each inconclusive check from the requests, logs, output and exit status."""
     ledger = history.ledger
     on_the_wire = [*ledger.evidence(), *ledger.skipped()]
     yield from on_the_wire

@@ -67,9 +67,7 @@ class Properties(MutableMapping[str, str]):
         return self.encoding.encode(str(self))
 
     def as_kafka_reads(self) -> Properties:
-        """Parse the file's bytes again as Kafka would: as Latin-1, with any byte-order mark as part of the
-        first key.
-        """
+        """Parse the file's bytes again as Kafka would: as Latin-1, with any byte-order mark in the first key."""
         return Properties(bytes(self).decode(LATIN_1), self._name)
 
     def encoding_problem(self) -> str | None:
@@ -107,9 +105,7 @@ class Properties(MutableMapping[str, str]):
         self._entries = [entry for entry in self._entries if entry.key != key]
 
     def _end_last_line(self) -> None:
-        """Add line ends until a new setting can be appended, in case the last line has none or ends with a
-        backslash.
-        """
+        """Add line ends until a setting can be appended, in case the last line has none or ends with a backslash."""
         while self._entries:
             last = self._entries[-1]
             if list(_entries(f"{last.lines}next=", self._name))[-1].lines == "next=":

@@ -58,8 +58,7 @@ class AclFilter(NamedTuple):
         )
 
     def _matches_name(self, acl: Acl) -> bool:
-        """Compare resource names. MATCH finds every pattern that applies to the name; other types need the same
-        name."""
+        """Compare resource names. MATCH finds all patterns that apply to the name; other types need the same name."""
         name = self.resource_name
         if self.pattern_type not in (PatternType.ANY, PatternType.MATCH, acl.pattern_type):
             return False

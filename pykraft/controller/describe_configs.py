@@ -58,8 +58,7 @@ def describe_configs(
     request: DescribeConfigsRequestData,
     authorize: Authorize = allow_all,
 ) -> DescribeConfigsResponseData:
-    """Describe configs (v0 to v4): needs DESCRIBE_CONFIGS on the topic or group or, for other resources, on the
-    cluster.
+    """Describe configs (v0 to v4): needs DESCRIBE_CONFIGS on the topic or group or else on the cluster.
 
     Raises ApiError INVALID_REQUEST when one resource is of an unexpected type.
     """

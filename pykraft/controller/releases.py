@@ -356,8 +356,7 @@ class Release(NamedTuple):
 
     @property
     def drops_unsupported_configs(self) -> bool:
-        """Whether replaying the log leaves out configs of topics, groups and client metrics that this release does not
-        have.
+        """Whether replaying the log leaves out configs of topics, groups and client metrics that this release lacks.
 
         In earlier releases they stay, and no config of their resource can be changed before they are deleted.
         Source: ConfigurationControlManager.replay.
@@ -543,9 +542,7 @@ class Release(NamedTuple):
 
     @property
     def revokes_topics_at_once(self) -> bool:
-        """Whether unsubscribing revokes a consumer's partitions at once, without waiting for a new target
-        assignment.
-        """
+        """Whether unsubscribing revokes a consumer's partitions at once, before there is a new target assignment."""
         return self >= (4, 2)
 
     @property
@@ -563,9 +560,7 @@ class Release(NamedTuple):
 
     @property
     def has_assignment_epochs(self) -> bool:
-        """Whether a consumer may commit offsets with any member epoch since it was assigned the
-        partition (KIP-1251).
-        """
+        """Whether a consumer may commit offsets with any member epoch since it was given the partition (KIP-1251)."""
         return self >= (4, 3)
 
     @property

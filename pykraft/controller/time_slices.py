@@ -51,9 +51,7 @@ class TimeSlice:
         self._done_us = 0
 
     def is_over(self, next_us: int) -> bool:
-        """Charge the next step's `next_us` microseconds, and return whether the operation must yield before
-        that step.
-        """
+        """Charge the next step's `next_us` microseconds, and return whether the operation must yield first."""
         self._done_us += next_us
         return self._done_us > TIME_SLICE_US
 

@@ -201,9 +201,7 @@ class Rules:
         self.rng = Random(seed)
         self.on_change: Callable[[], None] = lambda: None
         self.cleared: WeakSet[Rule[Any]] = WeakSet()
-        """The rules that a test has removed with `reset` or `stop`, kept so that the pytest plugin can still check
-        them.
-        """
+        """The rules that a test has removed with `reset` or `stop`, so that the pytest plugin can still check them."""
         self._added = 0
         self._first: WeakSet[Rule[Any]] = WeakSet()
         self._rules: tuple[Rule[Any], ...] = ()

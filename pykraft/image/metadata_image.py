@@ -163,8 +163,7 @@ class MetadataImage(PartitionTallies):
         return self.configs.get(ConfigResource(ResourceType.TOPIC, name), {})
 
     def take_delta(self) -> MetadataDelta | None:
-        """Return the changes since the last call, or None. An open transaction's changes are held back until its
-        end."""
+        """Return the changes since the last call, or None. An open transaction's changes are held until its end."""
         if self.in_transaction:
             delta, self._delta_before_transaction = self._delta_before_transaction, None
         else:

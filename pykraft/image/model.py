@@ -99,9 +99,7 @@ class BrokerRegistration(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def has_uncordoned_directory(self) -> bool:
-        """Whether the broker has a log directory that accepts new replicas. True if it registered without
-        directories.
-        """
+        """Whether the broker has a log directory that accepts new replicas. True if it registered none."""
         return not self.directories or not set(self.directories).issubset(self.cordoned_directories or ())
 
     def has_online_directory(self, directory: Uuid) -> bool:

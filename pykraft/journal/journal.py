@@ -128,9 +128,7 @@ class Journal:
         return [*self._own(reversed(later))]
 
     def has_dropped(self, api_key: int | None, after: int) -> bool:
-        """Return whether the journal has evicted a request numbered above `after` with this API key (None for
-        any API).
-        """
+        """Return whether the journal has evicted a request numbered above `after` with this API key (None for any)."""
         dropped = self._kept.last_dropped.copy()
         return (max(dropped.values(), default=0) if api_key is None else dropped.get(api_key.to_bytes(2), 0)) > after
 

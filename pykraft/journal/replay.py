@@ -149,9 +149,7 @@ class Replay:
         self._streams: OrderedDict[str, trio.abc.Stream] = OrderedDict()
         self._positions: dict[int | None, _Position] = {}
         self._forwarded: dict[str, tuple[bytes, bytes | None]] = {}
-        """For each connection, the request nested in its latest Envelope and the new controller's response to that
-        request.
-        """
+        """For each connection, the request nested in its latest Envelope and the new controller's response to it."""
 
     async def __aenter__(self) -> Self:
         """Connect to the controller. Raises OSError if it cannot be reached."""

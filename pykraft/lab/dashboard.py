@@ -131,9 +131,7 @@ class Dashboard:
         self._status = status
 
     def finish(self) -> None:
-        """Draw the final dashboard with the checks, print the results below it, and save the SVG if one was
-        requested.
-        """
+        """Draw the final dashboard with the checks, print the results below it, and save the SVG if requested."""
         self._is_finished = True
         self.close()
         report = self._report

@@ -183,9 +183,7 @@ def _token(facts: Facts, token: str, data: Data, *, expiry: str, decode: Callabl
 
 
 class LogImage:
-    """A metadata log's state as a flat mapping, replayed from the output of `kafka-dump-log
-    --cluster-metadata-decoder`.
-    """
+    """A metadata log's state as a flat mapping, replayed from `kafka-dump-log --cluster-metadata-decoder`."""
 
     def __init__(self) -> None:
         self.facts: Facts = {}

@@ -477,8 +477,7 @@ class Replay:
             self.image.take_delta()
 
     def apply(self, logged: LoggedBatch, until: int | None = None) -> MetadataDelta | None:
-        """Apply the new records of a batch, up to `until`, and return the changes that brokers see. Raises
-        RecordError."""
+        """Apply a batch's new records, up to `until`, and return the changes that brokers see. Raises RecordError."""
         self.advance(logged, until)
         return self.image.take_delta()
 

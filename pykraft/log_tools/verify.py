@@ -132,9 +132,7 @@ class Verifier:
             yield Finding(log.segments[-1], expected, log.segments[-1].stat().st_size, text)
 
     def _check_node_startup(self) -> Iterator[Finding]:
-        """Replay from the newest snapshot as a starting node would, and yield a finding if the segments
-        contradict it.
-        """
+        """Replay from the newest snapshot like a starting node, and yield a finding if the segments contradict it."""
         points = self._log.starting_points()
         if self._log.segments and len(points) > (self._log.start_offset > 0):  # Otherwise `_segments` began there.
             try:

@@ -146,9 +146,7 @@ class RaftNode:
 
     @property
     def voted_id(self) -> int | None:
-        """The id of the candidate that this node voted for in the current epoch, if known. A leader voted for
-        itself.
-        """
+        """The id of the candidate that this node voted for in this epoch, if known. A leader voted for itself."""
         if self.role in (Role.LEADER, Role.RESIGNED):
             return self._me.id
         return None if self._state.voted_key is None else self._state.voted_key.id
@@ -754,9 +752,7 @@ class RaftNode:
         self._effects.append(Reply(event.token, response))
 
     def _leader(self, event: RequestReceived, endpoint_from: int) -> Leader:
-        """Return the leader's id and epoch for a response, with its endpoint if the version is `endpoint_from` or
-        later.
-        """
+        """Return the leader's id and epoch for a response, with its endpoint from version `endpoint_from` on."""
         endpoint = self.leader_endpoint(event.listener) if event.api_version >= endpoint_from else None
         return Leader(-1 if self.leader_id is None else self.leader_id, self.epoch, endpoint)
 

@@ -122,9 +122,7 @@ class RecordedVoters(NamedTuple):
 
 
 class VoterHistory:
-    """The history of the voter sets in a log. The latest takes effect when it is written, even before it is
-    committed.
-    """
+    """The history of the voter sets in a log. The latest takes effect when it is written, before its commit."""
 
     def __init__(self, entries: Iterable[RecordedVoters] = ()) -> None:
         self._entries = list(entries)

@@ -49,9 +49,7 @@ class LoginModule(NamedTuple):
 
 class _Token(NamedTuple):
     kind: str
-    """The token's type: `word`, `number`, `end`, `double` or `single` (quoted strings), or else the character
-    itself.
-    """
+    """The token's type: `word`, `number`, `end`, `double` or `single` (quoted strings), or the character itself."""
     text: str | None
     """The value of a word or string."""
     position: int

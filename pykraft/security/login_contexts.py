@@ -77,9 +77,7 @@ def _sections(settings: SecuritySettings) -> tuple[str, ...]:
 
 
 def file_context(config: KafkaConfig, *sections: str) -> LoginContext | None:
-    """Return the first of `sections` in the JAAS file, or None if there is no file or no match. Raises
-    SecurityError.
-    """
+    """Return the first of `sections` in the JAAS file, or None without a file or a match. Raises SecurityError."""
     if not config.is_set(LOGIN_FILE):
         return None
     file = config.shown(LOGIN_FILE)

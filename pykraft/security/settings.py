@@ -46,8 +46,7 @@ _PER_MECHANISM_ONLY: Final = (
 
 
 class SecurityError(PykraftError):
-    """A setting, or a file that it names, that cannot be used. The message names the key and what to do, and has no
-    secret."""
+    """A setting or its file cannot be used. The message names the key and what to do, and has no secret."""
 
 
 class HandshakeError(ConnectionError):

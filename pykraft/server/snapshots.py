@@ -61,9 +61,7 @@ class Snapshots:
         writer.subscribe(self._add_delta)
 
     async def run(self) -> None:
-        """Write snapshots when they are due, until cancelled. A failure is logged, and does not stop later
-        snapshots.
-        """
+        """Write snapshots when due, until cancelled. A failure is logged, and does not stop later snapshots."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._clean)
             self._reset()

@@ -26,9 +26,7 @@ class UnsentResponses:
         self.size = 0
         """Bytes of the responses that are being sent."""
         self.reading = trio.Lock()
-        """A lock held while a thread reads records for a response, so that concurrent reads respect the memory
-        limit.
-        """
+        """A lock held while a thread reads records for a response, so that all reads respect the memory limit."""
 
     @property
     def records_bytes_max(self) -> int:

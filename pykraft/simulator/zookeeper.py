@@ -37,9 +37,7 @@ class Network(Protocol):
         """The names of all topics that were ever created."""
 
     def is_from_lost_log(self, zk_epoch: int) -> bool:
-        """Return whether this ZooKeeper controller epoch belongs to a metadata log that the operator has since
-        replaced.
-        """
+        """Return whether this ZooKeeper controller epoch belongs to a metadata log that the operator has replaced."""
 
     def on_topic_replaced(self, node_id: int, name: str, topic_id: str) -> None:
         """Check that a controller was allowed to delete a topic from ZooKeeper or change its id.

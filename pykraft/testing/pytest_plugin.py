@@ -113,9 +113,7 @@ def kraft_controller_factory() -> Generator[Callable[..., Controller], None, Non
 
 @pytest.fixture
 def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None]:
-    """A quorum of three controllers. It has the interface of `kraft_controller`, plus `.leader` and
-    `.kill_leader()`.
-    """
+    """A quorum of three controllers, with the interface of `kraft_controller`, plus `.leader` and `.kill_leader()`."""
     _fail_unless(require_host)
     from pykraft.testing.quorum_handle import quorum
 
@@ -537,9 +535,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 
 _READ_MARKS: Final = pytest.StashKey[set[str]]()
-"""The stash key for the names of the marks that a test's fixtures have read, including dynamically requested
-fixtures.
-"""
+"""The stash key for the marks that a test's fixtures have read, including dynamically requested fixtures."""
 _UNUSED_MARKS: Final = "pykraft_unused_marks"
 _AVOIDED: Final = "pykraft_avoided_problems"
 _FIXTURES: Final = (

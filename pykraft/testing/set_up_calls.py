@@ -15,9 +15,7 @@ T = TypeVar("T")
 
 
 class SetUpCalls(Explained, ABC):
-    """The methods that set up topics and configs for a test. Each builds an admin request, which a subclass
-    delivers.
-    """
+    """Methods that set up topics and configs for a test. Each builds an admin request, which a subclass delivers."""
 
     @abstractmethod
     def read(self, fn: Callable[[MetadataImage], T]) -> T:

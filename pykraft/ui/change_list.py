@@ -1,6 +1,4 @@
-"""Renders the list of metadata changes: those around the selected step, search results, or a broker's or topic's
-history.
-"""
+"""Lists metadata changes: those around the selected step, search results, or a broker's or topic's history."""
 
 from __future__ import annotations
 

@@ -64,9 +64,7 @@ class ClusterPage:
         self._index = ChangeIndex()
         self._list = ChangeList(self._history, self._index, cause)
         self._trackers: list[tuple[int, HealthTracker]] = []
-        """Saved copies of the `HealthTracker`, as (last timeline step applied, copy), from which a replay can
-        resume.
-        """
+        """Copies of the `HealthTracker`, as (last timeline step applied, copy), from which a replay can resume."""
         self._preview: tuple[Step, HealthTracker] | None = None
         self._timeline: tuple[int, Element] | None = None
         self._reading = reading

@@ -92,9 +92,7 @@ class Envelopes:
         self._unpaired: dict[tuple[object, ...], int] = {}
 
     def add(self, number: int, line: Line) -> None:
-        """Pair a forwarded request or an Envelope with its counterpart, or remember it until the
-        counterpart arrives.
-        """
+        """Pair a forwarded request or an Envelope with its counterpart, or remember it until that arrives."""
         sent, is_envelope = line.request.sent, line.api == "Envelope"
         if not sent.is_incoming or is_at_broker(line.request) or not (is_envelope or sent.broker_id is not None):
             return

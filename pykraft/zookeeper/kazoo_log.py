@@ -34,9 +34,7 @@ class OutageLog(logging.Logger):
         self.server = hosts
         """The HOST:PORT of the server that last accepted a session. Before the first session, the whole server list."""
         self.tls_failure = ""
-        """Why the last TLS handshake of this outage failed. Unlike `reason`, other kinds of failure do not overwrite
-        it.
-        """
+        """Why the last TLS handshake of this outage failed. Unlike `reason`, other failures do not overwrite it."""
 
     def isEnabledFor(self, level: int) -> bool:  # noqa: N802 - logging's name
         """Enable warnings even if the program has disabled logging, because they say why a connection failed."""

@@ -36,9 +36,7 @@ class Dispatcher:
         self._quotas = services.part(ClientQuotas)
         self.session_completion = services.part(Fetches).completion
         self._last_unsupported: dict[ApiKey, str] = {}
-        """For each API, the last peer whose unsupported request was logged, so that its retries do not flood
-        the log.
-        """
+        """For each API, the last peer whose unsupported request was logged, so that retries do not flood the log."""
         self.random_controller_connections = WeakSet[Connection]()
 
     @property

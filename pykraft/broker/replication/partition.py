@@ -300,9 +300,7 @@ class SimulatedPartition:
         return self.state.isr if self.proposed is None else {*self.state.isr, *self.proposed}
 
     def throttles(self, broker_id: int) -> bool:
-        """Return whether this leader must withhold records from a follower because its replication quota is
-        exceeded.
-        """
+        """Return whether this leader withholds records from a follower because its replication quota is exceeded."""
         host = self._host
         is_subject = self.is_leader_throttled and broker_id >= 0 and broker_id not in self.state.isr
         return is_subject and host.leader_throttle.is_exceeded(host.now_s())

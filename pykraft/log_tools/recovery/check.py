@@ -98,8 +98,7 @@ class _Partition:
                     yield f"offset {offset} of {copy.directory} is neither on the leader nor saved"
 
     def _unfit(self, follower: Replica, leader: Replica) -> Iterator[str]:
-        """Yield the ways in which a follower could lack the leader's messages, or have extra ones, once it is
-        electable.
+        """Yield how a follower could lack the leader's messages, or have extra ones, once it is electable.
 
         A follower in the ISR or ELR must match already. Any other follower must match after truncating and fetching.
         """
@@ -124,9 +123,7 @@ class _Partition:
                     yield f"{follower.directory} could lead without offset {offset}"
 
     def _loaded_otherwise(self, copy: Replica) -> Iterator[str]:
-        """Yield a violation if the plan leaves a `-future` directory in place, or lets Kafka trust a damaged
-        segment.
-        """
+        """Yield a violation if the plan keeps a `-future` directory, or lets Kafka trust a damaged segment."""
         if copy.is_future and copy not in self._plan.renamed:
             yield f"{copy.directory} could replace its broker's replica"
         for segment in copy.loaded:

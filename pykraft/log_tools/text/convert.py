@@ -144,9 +144,7 @@ class Conversion:
         yield from (complete if complete or (records and not records[0].offset) else found).items()
 
     def _check(self, start: int, records: Sequence[TextRecord], base: Sequence[TextRecord], parser: Parser) -> bool:
-        """Describe the text dump's gaps and defects in `self.lacks`. Return whether it is complete from offset
-        `start`.
-        """
+        """Describe the dump's gaps and defects in `self.lacks`. Return whether it is complete from offset `start`."""
         if records and records[-1].offset - start > RECORDS_MAX:
             raise self._too_large()
         if parser.damaged_batches:

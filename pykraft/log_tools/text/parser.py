@@ -110,9 +110,7 @@ class Parser:
         self.records: list[TextRecord] = []
         self.snapshots: list[TextSnapshot] = []
         self.idle_offsets: set[int] = set()
-        """The offsets missing from the dump that, judging by their batch header, held control records or
-        NoOpRecords.
-        """
+        """The offsets missing from the dump that, by their batch header, held control records or NoOpRecords."""
         self.busy_offsets: set[int] = set()
         """The first missing offset of each batch whose size shows that more than NoOpRecords is missing."""
         self.unnumbered = self.unplaced = self.adjusted = self.damaged_batches = self.undecoded = 0

@@ -105,9 +105,7 @@ class QuorumDriver:
         self.node_id = own.key.id
         self._connect = connect
         self.has_grown = trio.Event()
-        """An event that is set when this node appends a voter set with other voters, as when a single-node quorum
-        grows.
-        """
+        """Set when this node appends a voter set with other voters, as when a single-node quorum grows."""
         self._quorum_ms = without_pauses(now_ms)
         self._changes = VoterChanges(
             quorum,

@@ -155,9 +155,7 @@ class Coordinator:
 
 
 class _StatePartition:
-    """A simulated partition of `__transaction_state`, with the members of `StatePartition` that the
-    coordinator uses.
-    """
+    """A simulated partition of `__transaction_state`, with the `StatePartition` members that the coordinator uses."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker, self._world, self._is_running = broker, broker.world, while_running(broker)

@@ -162,9 +162,7 @@ class FaultInjector:
         self.effects.end_aftermath()
 
     def close(self) -> None:
-        """Abandon the active faults because the cluster is stopping. Waits for any fault that is already being
-        ended.
-        """
+        """Abandon the active faults because the cluster is stopping. Waits for any fault that is being ended."""
         self.effects.close()
         with self._lock:
             active, self._active = list(self._active.values()), {}

@@ -136,9 +136,7 @@ class FakeZooKeeper:
         return port
 
     def client(self) -> "FakeZooKeeperClient":
-        """Open a session with default settings, and return a client that a controller can use in place of
-        `KazooPort`.
-        """
+        """Open a session with default settings, and return a client that a controller can use like a `KazooPort`."""
         port = FakeZooKeeperClient(self, False, frozenset(), JUTE_MAXBUFFER_BYTES, MAX_IN_FLIGHT_REQUESTS)
         self.open(port)
         return port
