@@ -17,7 +17,8 @@ _REPAIR: Final = (
     " aside. Keep those, because two logs cannot be merged, and a broker that has followed one can lose its topics"
     " under the other. Then format the stopped controllers with the cluster's id and without --standalone, and start"
     " them. In a dynamic quorum, format with --no-initial-controllers, and add each one with"
-    " `kafka-metadata-quorum add-controller`."
+    " `kafka-metadata-quorum add-controller`. In a static quorum, start only as many as a majority needs until they"
+    " have caught up, because empty voters can elect each other."
 )
 
 
