@@ -75,8 +75,14 @@ class MergedChanges:
         self.delta = None
         self.needs_reconcile |= in_dual_write
 
-    def add(self, change: MetadataDelta) -> None:
-        """Merge a delta into the pending ZooKeeper write. The delta is not modified, because other code uses it too."""
+    def add(self, change: MetadataDelta | None) -> None:
+        """Merge a delta into the pending ZooKeeper write. The delta is not modified, because other code uses it too.
+
+        None means that anything may have changed, even znodes that a running reconciliation has passed.
+        """
+        if change is None:
+            self.needs_reconcile = True
+            return
         pending = self.delta
         if pending is None:
             return

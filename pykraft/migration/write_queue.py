@@ -1,7 +1,4 @@
-"""Kafka's way to write to ZooKeeper, for `like_kafka`: one change at a time, before the brokers are told of it.
-
-Source: MetadataChangeEvent in KRaftMigrationDriver.java (Kafka 3.9).
-"""
+"""The queue of ZooKeeper writes of `dual_write.kafkas_way`, with one write for each change."""
 
 from __future__ import annotations
 

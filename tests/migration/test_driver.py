@@ -122,7 +122,7 @@ def test_no_changes_are_buffered_while_a_reconcile_is_pending() -> None:
     harness.set_config("2")
     harness.failed(events.ZkFailure.CONNECTION, "away")
     harness.set_config("3")
-    assert harness.driver._merged.delta is None
+    assert harness.driver._term.writes.changes.delta is None
 
 
 def test_too_many_buffered_changes_trigger_a_reconcile(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -132,7 +132,7 @@ def test_too_many_buffered_changes_trigger_a_reconcile(monkeypatch: pytest.Monke
     harness.set_config("2")
     names = map(str, range(1_001))
     harness.change(*(ConfigRecord(resource_type=4, resource_name=name, name="k", value="v") for name in names))
-    assert harness.driver._merged.delta == MetadataDelta()
+    assert harness.driver._term.writes.changes.delta == MetadataDelta()
     only(effects.Reconcile, harness.done())
 
 

@@ -116,8 +116,8 @@ def a_write_that_failed_is_not_made_up_for(patch: pytest.MonkeyPatch) -> None:
 
     def on_failed(self: Any, *arguments: Any) -> None:
         usual(self, *arguments)
-        if self._merged.needs_reconcile:
-            self._merged.delta, self._merged.needs_reconcile = MetadataDelta(), False
+        if self._term.writes.changes.needs_reconcile:
+            self._term.writes.changes.delta, self._term.writes.changes.needs_reconcile = MetadataDelta(), False
 
     patch.setitem(driver._HANDLERS, JobFailed, on_failed)
 

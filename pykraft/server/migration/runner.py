@@ -29,7 +29,8 @@ from pykraft.migration import effects, events, preconditions
 from pykraft.migration.avoided_problems import AvoidedProblems, named_topics, recreated_at_once
 from pykraft.migration.claim import ClaimRefusal
 from pykraft.migration.claim_record import Claimant
-from pykraft.migration.driver import REJECTIONS, MigrationDriver
+from pykraft.migration.driver import MigrationDriver
+from pykraft.migration.dual_write.kafkas_way import REJECTIONS
 from pykraft.migration.operations import UnrepairableError, count_by_type
 from pykraft.migration.preconditions import kafkas_line_for_missing_brokers
 from pykraft.migration.propagator import gets_requests
