@@ -19,8 +19,11 @@ Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kaf
    request.
 7. A rejected request is not retried. The exception is a FULL LeaderAndIsr that fails with the error that a log without
    a topic id causes: it is sent once more, as INCREMENTAL.
+8. A fenced broker's unanswered requests are kept, up to and including those of its fencing (see `kept_requests`). If it
+   returns with the same epoch while its full metadata would wait, it gets them first, each when the others do. They
+   are dropped when its full metadata is queued, and are lost in a failover or an overflow.
 
-`like_kafka` turns off the resending in 2 and 5, the pause in 6 and the exception in 7.
+`like_kafka` turns off the resending in 2 and 5, the pause in 6, the exception in 7, and 8.
 `tests/with_kafka/oracle/test_broker_requests.py` sends the requests for generated changes to Kafka's own broker code.
 """
 
@@ -28,7 +31,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeAlias, TypeVar
@@ -59,6 +62,7 @@ from pykraft.protocol.messages.update_metadata_response import UpdateMetadataRes
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import SecurityProtocol
 from pykraft.server.migration.broker_errors import BrokerErrors, ControlResponse, is_rejected_full
+from pykraft.server.migration.kept_requests import KeptRequests
 from pykraft.server.migration.request_batches import Batch, Queued
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
@@ -143,6 +147,12 @@ class _Channel:
         self.queue.extend(requests)
         self.wake.set()
 
+    def put_before_full(self, requests: list[Queued]) -> None:
+        """Queue requests that the broker must answer before its full metadata is built."""
+        self.queue.extend(requests)
+        self.is_waiting_for_full = False
+        self.wake.set()
+
     def drop_changes(self, position: int) -> None:
         """Drop the queued incremental updates, and mark the broker as needing the full metadata.
 
@@ -189,6 +199,7 @@ class BrokerChannels:
         self._connect = connect
         self._zookeeper = None if self._as_kafka(Difference.ZOOKEEPER_FIRST) else zookeeper
         self._channels: dict[int, _Channel] = {}
+        self._kept: dict[int, KeptRequests] = {}
         self._zk_controller_epoch = -1
         self._position = 0
         """The sequence number of the latest change; each part of a large change has its own."""
@@ -224,6 +235,7 @@ class BrokerChannels:
         self._zk_controller_epoch = zk_controller_epoch
         self._unsent.clear()
         self._held.clear()
+        self._kept.clear()
         self._sync(image)
         for channel in self._channels.values():
             channel.resend_everything()
@@ -231,9 +243,14 @@ class BrokerChannels:
 
     def publish_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
         """Send a change to the brokers; a broker that appeared with this change gets all metadata."""
+        changed = [self._channels[broker_id] for broker_id in delta.brokers if broker_id in self._channels]
         self._unsent.extend(self._batches(image, delta, delta.parts(PARTITIONS_PER_STEP_MAX), zk_controller_epoch))
+        for channel in changed:
+            if _is_registered(image, channel) and not self._is_open(channel):
+                self._keep_requests(channel)
         if len(self._unsent) > UNSENT_PARTS_MAX:
             self._unsent = deque(each for each in self._unsent if each[0].is_full)
+            self._kept.clear()
             for channel in self._channels.values():
                 channel.drop_changes(self._position)
         self._more.set()
@@ -259,6 +276,7 @@ class BrokerChannels:
         self._paused_from_offset = None
         self._unsent.clear()
         self._held.clear()
+        self._kept.clear()
         for broker_id in list(self._channels):
             self._remove(broker_id)
         self._missed = MissedDeletions(MISSED_DELETIONS_MAX)
@@ -289,10 +307,10 @@ class BrokerChannels:
         """Queue one batch with the full metadata of `image` for all brokers that need it, after the pending changes.
 
         Brokers with queued requests are left out for now, because a queued LeaderAndIsr can still cancel a pending
-        StopReplica.
+        StopReplica. So are the brokers that get their kept requests first.
         """
         needy = (each for each in self._channels.values() if each.needs_full and not each.queue)
-        channels = [each for each in needy if _is_registered(image, each)]
+        channels = [each for each in needy if _is_registered(image, each) and not self._gets_kept_first(each)]
         if not channels:
             return
         missed = {channel.broker_id: self._missed.of_broker(image, channel.broker_id) for channel in channels}
@@ -300,11 +318,47 @@ class BrokerChannels:
         self._unsent.append((Batch(self._position, self._zk_controller_epoch, excerpt, None, missed), channels))
         self._more.set()
 
+    # -- the requests of fenced brokers --------------------------------------------------------------------------
+
+    def _keep_requests(self, channel: _Channel) -> None:
+        """Keep the unanswered requests of a channel that the latest change has closed.
+
+        A channel that lacked its full metadata has missed changes, so it only gives back what was kept earlier.
+        """
+        if not channel.needs_full:
+            self._kept[channel.broker_id] = KeptRequests(channel.epoch, channel.full_position, self._position)
+        if (kept := self._kept.get(channel.broker_id)) is not None:
+            kept.put_first(channel.queue, is_first_sent=channel.lacks_response)
+
+    def _add_to_kept(self, batch: Batch, built: Mapping[int, list[Queued]]) -> None:
+        for broker_id, kept in list(self._kept.items()):
+            if kept.takes(batch):
+                kept.put(batch, built.get(broker_id, []))
+                if len(kept.requests) > QUEUED_REQUESTS_MAX:
+                    log.info("Broker %d is too far behind: the requests up to its fencing are dropped", broker_id)
+                    del self._kept[broker_id]
+
+    def _gets_kept_first(self, channel: _Channel) -> bool:
+        """Return whether a returned broker has kept requests, and its full metadata would wait for ZooKeeper."""
+        kept = self._kept.get(channel.broker_id)
+        if kept is None or not kept.is_pending or self._paused_from_offset is None:
+            return False
+        has_full_from_before_pause = any(batch.is_full and channel in channels for batch, channels in self._unsent)
+        return not has_full_from_before_pause
+
+    def _queue_kept_requests(self) -> None:
+        for broker_id, kept in self._kept.items():
+            channel = self._channels.get(broker_id)
+            if channel is not None and kept.requests and self._gets_kept_first(channel):
+                channel.put_before_full(kept.take())
+
     # -- building ------------------------------------------------------------------------------------------------
 
     @property
     def _is_full_due(self) -> bool:
-        is_wanted = any(channel.is_waiting_for_full for channel in self._channels.values())
+        is_wanted = any(
+            each.is_waiting_for_full and not self._gets_kept_first(each) for each in self._channels.values()
+        )
         return is_wanted and not any(batch.is_full for batch, _ in self._unsent)
 
     @property
@@ -319,10 +373,12 @@ class BrokerChannels:
         while True:
             await self._more.wait()
             self._more = trio.Event()
+            self._queue_kept_requests()
             while self._may_build_oldest or self._is_full_due:
                 await self._writer.read(self._add_full_if_due, Scheduling.LOW_PRIORITY)
                 if self._may_build_oldest:
                     await self._build_some()
+                    self._queue_kept_requests()
                 elif self._is_full_due:  # The image has another incarnation of the broker, or a claim has intervened.
                     await trio.sleep(RETRY_PAUSE_MS / 1000)
 
@@ -345,11 +401,15 @@ class BrokerChannels:
     async def _build_oldest(self) -> None:
         batch, channels = oldest = self._unsent[0]
         targets = {each.broker_id: each for each in channels if self._is_open(each) and each.takes(batch)}
-        built = await batch.build(self._propagator, list(targets)) if targets else {}
+        broker_ids = [*targets, *(broker_id for broker_id, kept in self._kept.items() if kept.takes(batch))]
+        built = await batch.build(self._propagator, broker_ids) if broker_ids else {}
         if self._unsent and self._unsent[0] is oldest:  # The batch may have been dropped meanwhile.
             self._unsent.popleft()
-            for broker_id, channel in targets.items():
-                channel.put(batch, built.get(broker_id, []))
+            self._add_to_kept(batch, built)
+            for channel in filter(self._is_open, targets.values()):
+                channel.put(batch, built.get(channel.broker_id, []))
+                if batch.is_full:
+                    self._kept.pop(channel.broker_id, None)
 
     # -- channels ------------------------------------------------------------------------------------------------
 
@@ -357,6 +417,9 @@ class BrokerChannels:
         zk_brokers = {broker.id: broker for broker in image.brokers.values() if broker.is_migrating_zk_broker}
         wanted = {id_: broker for id_, broker in zk_brokers.items() if not broker.fenced}
         self._missed.set_brokers(zk_brokers.values(), self._position)
+        for broker_id, kept in list(self._kept.items()):
+            if broker_id not in zk_brokers or zk_brokers[broker_id].epoch != kept.epoch:
+                del self._kept[broker_id]
         for broker_id, channel in list(self._channels.items()):
             broker = wanted.get(broker_id)
             if broker is None or broker.epoch != channel.epoch or self._endpoint(broker) != channel.endpoint:
