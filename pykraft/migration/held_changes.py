@@ -1,8 +1,13 @@
-"""Decides how long a change that creates a replica's log is withheld from the ZooKeeper-mode brokers. Pure.
+"""Decides how long a change that makes a broker read ZooKeeper is withheld from the ZooKeeper-mode brokers. Pure.
 
 A ZooKeeper-mode broker reads a topic's config from ZooKeeper when it creates a log. If the config is not there yet, the
-log gets the wrong one. If ZooKeeper does not respond, the broker blocks, and applies no further request. So a change
-that adds a topic, a partition or a replica is held until both of these are true:
+log gets the wrong one. If ZooKeeper does not respond, the broker blocks, and applies no further request. A new
+transaction coordinator reads its topic's partition count there, and serves no producer until then.
+`tests/with_kafka/kafka/test_broker_reads.py` measures these reads on real brokers.
+
+So a change is held if it adds a topic, a partition or a replica, or if it replaces a working transaction coordinator. A
+dead or stopping coordinator is replaced at once, because waiting would keep nothing working. A change is held until
+both of these are true:
 
 * ZooKeeper has all config changes and deletions that were committed for the affected topic names, up to this change.
 * ZooKeeper has responded since the change.
@@ -19,7 +24,7 @@ from typing import Final, NamedTuple
 
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType, TopicImage
+from pykraft.image.model import NO_LEADER, PartitionRegistration, ResourceType, TopicImage
 
 HELD_CHANGES_MAX: Final = 10_000
 """The maximum number of separately tracked changes that wait for ZooKeeper. Further ones merge with the last."""
@@ -28,6 +33,7 @@ UNWRITTEN_NAMES_MAX: Final = 100_000
 
 Above this limit, every topic is assumed to have a pending write.
 """
+_TRANSACTIONS_TOPIC: Final = "__transaction_state"
 
 
 class _HeldChange(NamedTuple):
@@ -72,7 +78,7 @@ class HeldChanges:
         return any(change.config_offset > self._written_offset for change in reversed(self._held))
 
     def on_change(self, image: MetadataImage, delta: MetadataDelta | None) -> bool:
-        """Withhold a change from the brokers if it adds a replica. Return whether it must await a ZooKeeper write.
+        """Withhold a change from the brokers if they need ZooKeeper for it. Return whether it must await a write.
 
         A `delta` of None means that anything may have changed.
         """
@@ -83,7 +89,7 @@ class HeldChanges:
             names = [
                 change.name
                 for topic_id, change in delta.topics.items()
-                if change.removed is None and _adds_replica(change, image.topics_by_id[topic_id])
+                if change.removed is None and _needs_zookeeper(change, image.topics_by_id[topic_id])
             ]
             if not names:
                 return False
@@ -121,10 +127,23 @@ class HeldChanges:
             self._held.popleft()
 
 
-def _adds_replica(change: TopicDelta, topic: TopicImage) -> bool:
-    """Return whether `change` assigns a new replica to any broker. `topic` is the state after the change."""
+def _needs_zookeeper(change: TopicDelta, topic: TopicImage) -> bool:
+    """Return whether `change` adds a replica or replaces a working transaction coordinator. `topic` is its result."""
+    has_coordinators = topic.name == _TRANSACTIONS_TOPIC
     for number, before in change.partitions.items():
-        replicas = topic.partitions[number].replicas
-        if before is None or (replicas != before.replicas and not set(replicas) <= set(before.replicas)):
+        after = topic.partitions[number]
+        if before is None or (after.replicas != before.replicas and not set(after.replicas) <= set(before.replicas)):
+            return True
+        if has_coordinators and _replaces_working_leader(before, after):
             return True
     return False
+
+
+def _replaces_working_leader(before: PartitionRegistration, after: PartitionRegistration) -> bool:
+    """Return whether a partition gets another leader, while the old one stays in the ISR or loses its replica.
+
+    A dead or stopping leader leaves the ISR and keeps its replica. Its registration is no evidence, because a large
+    fencing moves the leaders in slices, before the record that fences the broker.
+    """
+    is_replaced = before.leader != after.leader and NO_LEADER not in (before.leader, after.leader)
+    return is_replaced and (before.leader in after.isr or before.leader not in after.replicas)
