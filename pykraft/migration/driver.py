@@ -152,6 +152,7 @@ class MigrationDriver:
     # -- events --------------------------------------------------------------------------------------------------
 
     def _on_poll(self, event: events.Poll, image: MetadataImage) -> None:
+        self._term.way.on_retry_due()
         self._poll_now = True
 
     def _on_leader(self, event: events.LeaderChanged, image: MetadataImage) -> None:
@@ -243,22 +244,20 @@ class MigrationDriver:
         self.leadership = self.leadership.with_offset(event.offset, event.epoch)
 
     def _on_written(self, event: events.Written, image: MetadataImage) -> None:
-        self.leadership = event.state
-        self._backoff = _Backoff()
-        self._term.writes.on_written(event)
-        self._react(self._term.way.on_written(event))
-        self._effects.append(
-            effects.ReportWrites(
-                event.operations,
-                event.state.kraft_metadata_offset,
-                self.lag(image),
-                self._now_ms - self._ended_job.started_ms,
-                self._ended_job.is_reconcile,
-            )
-        )
+        term, job = self._term, self._ended_job
+        without_new_offset = self.leadership.with_migration_version(event.state.migration_zk_version)
+        self.leadership = without_new_offset if event.rejected else event.state
+        term.writes.on_written(event)
+        self._react(term.way.on_written(event, is_reconcile=job.is_reconcile))
+        if not term.way.awaits_repair:
+            self._backoff = _Backoff()
+        if event.operations or not event.rejected:
+            offset, duration_ms = self.leadership.kraft_metadata_offset, self._now_ms - job.started_ms
+            report = effects.ReportWrites(event.operations, offset, self.lag(image), duration_ms, job.is_reconcile)
+            self._effects.append(report)
         if self.state is S.SYNC_KRAFT_TO_ZK:
             made_own_changes = ZkOperationType.DELETE_PENDING_TOPIC_DELETION in event.operations
-            if self._term.writes.changes.concerns_zookeeper and not made_own_changes:
+            if term.writes.changes.concerns_zookeeper and not made_own_changes:
                 self._differences.on_avoided(Difference.CHANGES_DURING_SYNC, f"a change up to offset {image.offset}")
             self._follow(Trigger.RECONCILED)
         else:
@@ -404,6 +403,8 @@ class MigrationDriver:
         self._wait(reason)
 
     def _react(self, reaction: Reaction) -> None:
+        if reaction.retry_reason is not None:
+            self._wait(reaction.retry_reason)
         self._effects += reaction.effects
         self._poll_now |= reaction.polls
 

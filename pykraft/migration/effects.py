@@ -3,6 +3,9 @@
 A *job* is an effect that works on ZooKeeper in the background. One job runs at a time, and reports its result to the
 driver as an event, which the job class's docstring names. That event has the job's number, so that the driver can
 ignore the result of a cancelled job.
+
+In DUAL_WRITE and without `like_kafka`, Reconcile and WriteZk leave out the entities that ZooKeeper rejects, and then
+store no offset.
 """
 
 from __future__ import annotations

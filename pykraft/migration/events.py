@@ -160,6 +160,11 @@ class Written:
     state: ZkMigrationLeadershipState
     operations: Mapping[str, int]
     spellings: Spellings | None = None
+    rejected: Mapping[str, str] = field(default_factory=dict)
+    """The reason for each entity that the job has left out (see `rejected_entities`).
+
+    If there is one, the job has not stored the offset of `state` in `/migration`.
+    """
 
 
 @dataclass(frozen=True, slots=True)

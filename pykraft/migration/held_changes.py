@@ -77,6 +77,10 @@ class HeldChanges:
         """Whether a change is withheld from the brokers until its topic config has been written to ZooKeeper."""
         return any(change.config_offset > self._written_offset for change in reversed(self._held))
 
+    def lacks_config(self, topic: str) -> bool:
+        """Return whether a config change or a deletion of this topic name awaits its write to ZooKeeper."""
+        return self._config_offsets.get(topic, self._unnamed_config_offset) > self._written_offset
+
     def on_change(self, image: MetadataImage, delta: MetadataDelta | None) -> bool:
         """Withhold a change from the brokers if they need ZooKeeper for it. Return whether it must await a write.
 

@@ -33,6 +33,13 @@ class KafkasWay:
     def is_behind(self) -> bool:
         return self._writes.is_due or self._queue.has_changes
 
+    @property
+    def awaits_repair(self) -> bool:
+        return False
+
+    def on_retry_due(self) -> None:
+        """Do nothing: a failed write is either dropped or still queued."""
+
     def on_change_during_sync(self, image: MetadataImage, delta: MetadataDelta | None) -> Reaction:
         return Reaction()
 
@@ -54,7 +61,7 @@ class KafkasWay:
             return of_older_changes
         return self._queue.start(job, leadership) if self._queue.has_changes else None
 
-    def on_written(self, event: events.Written) -> Reaction:
+    def on_written(self, event: events.Written, *, is_reconcile: bool) -> Reaction:
         return Reaction([self._queue.on_written()] if self._queue.has_started(event.job) else [])
 
     def on_failed(self, event: events.JobFailed) -> Reaction:

@@ -17,6 +17,8 @@ class Reaction(NamedTuple):
 
     effects: Sequence[Effect] = ()
     polls: bool = False
+    retry_reason: str | None = None
+    """If set, the driver reports this reason for waiting, and sets its timer for a retry."""
 
 
 class DualWriteWay(Protocol):
@@ -25,6 +27,13 @@ class DualWriteWay(Protocol):
     @property
     def is_behind(self) -> bool:
         """Whether ZooKeeper lacks a change that no running job is writing."""
+
+    @property
+    def awaits_repair(self) -> bool:
+        """Whether ZooKeeper has rejected an entity that is still to be written. The driver's backoff then goes on."""
+
+    def on_retry_due(self) -> None:
+        """Note that the driver's timer has fired, or that ZooKeeper has reconnected."""
 
     def on_change_during_sync(self, image: MetadataImage, delta: MetadataDelta | None) -> Reaction:
         """Note a change that was committed after the copy and before DUAL_WRITE."""
@@ -39,7 +48,7 @@ class DualWriteWay(Protocol):
     ) -> Reconcile | WriteZk | None:
         """Return the job that is due in DUAL_WRITE, if any, with the number `job`. Raises PlanningError."""
 
-    def on_written(self, event: Written) -> Reaction:
+    def on_written(self, event: Written, *, is_reconcile: bool) -> Reaction:
         """Handle the end of the sync, or of a job from `next_job`."""
 
     def on_failed(self, event: JobFailed) -> Reaction:

@@ -13,7 +13,7 @@ attempt first gets the version of `/migration` again. Source: core kafka.zk.Kafk
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -43,13 +43,15 @@ from pykraft.migration.operations import (
     split,
     transaction_result,
 )
+from pykraft.migration.rejected_entities import RejectedEntities
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.migration.zk_contents import PasswordEncoder
 from pykraft.server.migration.kafka_imitation import KafkaImitation
 from pykraft.server.migration.older_log_znodes import stored_claim_record
+from pykraft.server.migration.skipped_znodes import without_closed_znodes
 from pykraft.server.migration.stored_secrets import with_stored_secrets
 from pykraft.zookeeper import paths, znodes
-from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
+from pykraft.zookeeper.errors import RequestFailedError, RequestTooLargeError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.ops import (
     data_or_none,
     ensure_paths,
@@ -217,13 +219,21 @@ class MigrationZooKeeper:
         raise MigrationChangedError("/migration keeps changing: another controller writes it")
 
     async def write(
-        self, operations: Iterable[ZkOperation], state: ZkMigrationLeadershipState, *, store: bool
+        self,
+        operations: Sequence[ZkOperation],
+        state: ZkMigrationLeadershipState,
+        *,
+        store: bool,
+        rejected: RejectedEntities | None = None,
     ) -> ZkMigrationLeadershipState:
         """Run operations in order, in fenced transactions. With `store`, the last one writes `state` to `/migration`.
 
         Returns the state with its new version. After an error, some transactions may have been applied, including one
         whose response was lost. It is safe to run them all again. Raises FencedError, MigrationChangedError,
         ReproducedError, UnrepairableError and the errors of the ZooKeeper port.
+
+        With `rejected`, an entity whose znode ZooKeeper rejects is added there instead of raising. The entities in
+        `rejected` are left out, and `/migration` is written only if there are none.
         """
         ops = list(chain.from_iterable(operation.ops for operation in operations))
         if self.imitation.skips_write(ops):
@@ -231,31 +241,47 @@ class MigrationZooKeeper:
         self.imitation.require_version()
         if state.migration_zk_version == UNKNOWN_VERSION:
             state = await self.learn_version(state)
-        ops = await with_stored_secrets(self._port, self._passwords, ops)
-        return await self._run(ops, state, store, ATTEMPTS_MAX)
+        if rejected is not None:
+            rejected.expect(operations)
+        ops = await with_stored_secrets(without_closed_znodes(self._port, rejected), self._passwords, ops)
+        return await self._run(ops, state, store, ATTEMPTS_MAX, rejected)
 
     async def _run(
-        self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, repairs_max: int
+        self,
+        ops: Sequence[Op],
+        state: ZkMigrationLeadershipState,
+        store: bool,
+        repairs_max: int,
+        rejected: RejectedEntities | None = None,
     ) -> ZkMigrationLeadershipState:
-        """Run ops in one or more fenced transactions, and return the new state.
+        """Run ops in one or more fenced transactions, and return the new state. `rejected` is as in `write`.
 
         A transaction that conflicts with the existing znodes is adjusted and retried up to `repairs_max` times in a
         row.
         """
+        rejected = rejected or RejectedEntities(entities_max=0)
         pending = deque(self._split(ops, stores=store))
         repairs = 0
         while pending:
-            batch = pending.popleft()
-            stores = store and not pending
-            outcome = await self._send(batch, state, store=stores)
+            batch = rejected.other_ops(pending.popleft())
+            stores = store and not pending and not rejected.errors
+            if not batch and not stores:
+                continue
+            try:
+                outcome = await self._send(batch, state, store=stores)
+            except RequestTooLargeError as error:  # `split` gives an op that is too large its own transaction.
+                rejected.add(rejected.owner_of(batch[0]) if len(batch) == 1 else None, error)
+                continue
             if isinstance(outcome, ZkMigrationLeadershipState):
                 state, repairs = outcome, 0
-                continue
-            if repairs == repairs_max or outcome.code not in _REPAIRABLE:
-                raise RequestFailedError(outcome.code, "writing", batch[outcome.index].path)
-            repairs += 1
-            repaired = await self._repaired(batch, outcome.code, state)
-            pending.extendleft(reversed(self._split(repaired, stores=stores)))
+            elif outcome.code in _REPAIRABLE and repairs < repairs_max:
+                repairs += 1
+                repaired = await self._repaired(batch, outcome.code, state)
+                pending.extendleft(reversed(self._split(repaired, stores=stores)))
+            else:
+                op, repairs = batch[outcome.index], 0
+                rejected.add(rejected.owner_of(op), RequestFailedError(outcome.code, "writing", op.path))
+                pending.appendleft(batch)
         return state
 
     def _split(self, ops: Sequence[Op], *, stores: bool) -> list[list[Op]]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
 from typing import Final
@@ -31,9 +31,10 @@ from pykraft.migration.claim import ClaimRefusal
 from pykraft.migration.claim_record import Claimant
 from pykraft.migration.driver import MigrationDriver
 from pykraft.migration.dual_write.kafkas_way import REJECTIONS
-from pykraft.migration.operations import UnrepairableError, count_by_type
+from pykraft.migration.operations import UnrepairableError, ZkOperation, count_by_type
 from pykraft.migration.preconditions import kafkas_line_for_missing_brokers
 from pykraft.migration.propagator import gets_requests
+from pykraft.migration.rejected_entities import RejectedEntities, entity_of
 from pykraft.migration.states import MigrationDriverState
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.protocol.errors import ErrorCode
@@ -344,6 +345,9 @@ class MigrationRunner:
         log.warning("%s", line, exc_info=effect.defect)
         self._emit("migration_waiting", reason=effect.reason)
 
+    def _report_lost_write(self, operation: ZkOperation) -> None:
+        self._report_avoided(Difference.LOST_WRITE, f"the write {operation.type.value} {operation.subject}")
+
     def _report_state(self, effect: effects.StateChanged) -> None:
         states = {"previous": effect.previous.name, "state": effect.state.name}
         log.info("%s", LogLine.MIGRATION_TRANSITION.text(node_id=self._node_id, **states))
@@ -392,10 +396,8 @@ class MigrationRunner:
             if is_failed_copy and self._differences.as_kafka(Difference.FAILED_COPY, "the copy"):
                 raise ReproducedError(Difference.FAILED_COPY, f"{error}. The copy") from error
             if isinstance(job, effects.WriteZk) and failure in REJECTIONS and not self._differences.like_kafka:
-                first = job.operations[0]
-                self._report_avoided(Difference.LOST_WRITE, f"the write {first.type.value} {first.subject}")
-            log.info("Encountered an error during %s. Will retry. %s: %s", type(job).__name__, failure.value, error)
-            return events.JobFailed(job.job, failure, self._advice(failure, error))
+                self._report_lost_write(job.operations[0])
+            return events.JobFailed(job.job, failure, self._explain(job, error))
         except Exception as error:  # Brokers must be served whatever happens to the migration.
             log.exception("%s of the migration failed in %s. Will retry.", type(job).__name__, self.driver.state.name)
             return events.JobFailed(job.job, events.ZkFailure.DEFECT, self._advice(events.ZkFailure.DEFECT, error))
@@ -428,17 +430,34 @@ class MigrationRunner:
                 return events.Claimed(job.job, outcome)
             case effects.CopyMetadata():
                 return await self._copy(job)
-            case effects.Reconcile():
-                log.info("Performing a full metadata sync from KRaft to ZK.")
-                while self.at_risk:
-                    self._report_avoided(Difference.REPLAYED_LOG, self.at_risk.pop(0))
-                # Kafka reconciles only on its way to dual write.
-                policy = OWN_WAY if self.driver.state is MigrationDriverState.DUAL_WRITE else self._differences
-                return await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, policy)
-            case effects.WriteZk():
-                self._zookeeper.imitation.require_version()
-                state = await self._zookeeper.write(job.operations, job.state, store=True)
-                return events.Written(job.job, state, count_by_type(job.operations))
+            case effects.Reconcile() | effects.WriteZk():
+                return await self._update_zookeeper(job)
+
+    async def _update_zookeeper(self, job: effects.Reconcile | effects.WriteZk) -> events.Written:
+        """Run a job that writes metadata. A new leader's sync, and any job with `like_kafka`, ends at a rejection."""
+        is_dual_write = self.driver.state is MigrationDriverState.DUAL_WRITE
+        goes_on = is_dual_write and not self._differences.as_kafka(Difference.LOST_WRITE)
+        rejected = RejectedEntities() if goes_on else None
+        if isinstance(job, effects.WriteZk):
+            written = await self._write(job, rejected)
+        else:
+            log.info("Performing a full metadata sync from KRaft to ZK.")
+            while self.at_risk:
+                self._report_avoided(Difference.REPLAYED_LOG, self.at_risk.pop(0))
+            policy = OWN_WAY if is_dual_write else self._differences  # Kafka reconciles only on its way to dual write.
+            written = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, policy, rejected)
+        if rejected is None or not rejected.errors:
+            return written
+        return replace(written, rejected={each: self._explain(job, error) for each, error in rejected.errors.items()})
+
+    async def _write(self, job: effects.WriteZk, rejected: RejectedEntities | None) -> events.Written:
+        self._zookeeper.imitation.require_version()
+        operations = job.operations
+        state = await self._zookeeper.write(operations, job.state, store=True, rejected=rejected)
+        if rejected is not None and rejected.errors:
+            self._report_lost_write(next(each for each in operations if entity_of(each) in rejected.errors))
+            operations = rejected.other_operations(operations)
+        return events.Written(job.job, state, count_by_type(operations))
 
     async def _assigned_brokers(self, job: effects.ReadAssignedBrokers) -> events.AssignedBrokersRead:
         assigned = await self._source.assignments()
@@ -490,13 +509,19 @@ class MigrationRunner:
         )
         return events.Copied(job.job, offset, epoch)
 
+    def _explain(self, job: effects.Job, error: Exception) -> str:
+        """Log an expected error of a job, and return it as a reason for waiting, with advice."""
+        failure = _failure(error)
+        log.info("Encountered an error during %s. Will retry. %s: %s", type(job).__name__, failure.value, error)
+        return self._advice(failure, error)
+
     def _advice(self, failure: events.ZkFailure, error: Exception) -> str:
         match failure:
             case events.ZkFailure.CONNECTION:
                 return (
                     f"ZooKeeper at {self._zookeeper_connect} cannot be reached ({error}): check that it runs and that"
                     " zookeeper.connect is right. ZooKeeper is caught up afterwards. Until then, ZooKeeper-mode brokers"
-                    " get no new replica, and no change that follows one"
+                    " get no new replica, no move of a working transaction coordinator, and no change that follows one"
                 )
             case events.ZkFailure.AUTH:
                 return (
