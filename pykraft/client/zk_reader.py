@@ -56,6 +56,7 @@ class Assigned(NamedTuple):
     replicas: dict[int, str]
     reassigning: list[str]
     topics_without_id: list[str]
+    partition_count: int = 0
 
 
 async def children(port: ZooKeeperPort, path: str) -> list[str]:
@@ -358,11 +359,12 @@ async def read_assigned(port: ZooKeeperPort, passwords: PasswordEncoder) -> Assi
     """Read and summarize the replica assignments in ZooKeeper, skipping topics that are marked for deletion."""
     names, deleting = await topic_names(port)
     gone = set(deleting)
-    assigned = Assigned({}, [], [])
+    assigned, partition_count = Assigned({}, [], []), 0
     async for chunk in read_assignments(port, [name for name in names if name not in gone], passwords):
         for name, topic in chunk.items():
             if topic.assignment is None:
                 continue
+            partition_count += len(topic.assignment.partitions)
             if topic.assignment.topic_id is None:
                 assigned.topics_without_id.append(name)
             for number, brokers in topic.assignment.partitions.items():
@@ -371,4 +373,4 @@ async def read_assigned(port: ZooKeeperPort, passwords: PasswordEncoder) -> Assi
                         assigned.replicas[broker] = f"{name}-{number}"
             moving = {**topic.assignment.adding_replicas, **topic.assignment.removing_replicas}
             assigned.reassigning.extend(f"{name}-{number}" for number, changing in sorted(moving.items()) if changing)
-    return assigned
+    return assigned._replace(partition_count=partition_count)

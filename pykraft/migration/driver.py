@@ -223,8 +223,8 @@ class MigrationDriver:
                 preconditions.contents_without_record(image.metadata_version, event.scram_users, event.tokens),
             )
         )
-        if reason is not None:
-            self._wait(reason)
+        if reasons := [each for each in (reason, event.znode_problem) if each is not None]:
+            self._wait(". In addition, ".join(reasons))
         elif (image.brokers.keys() - self._term.registered_at_check) & event.replicas.keys():
             self._poll_now = True  # A broker has returned during the read, so /brokers/ids may have further ones.
         elif not event.is_copy_checked and not self._log_guard.holds_claim:

@@ -65,6 +65,7 @@ class ReadAssignedBrokers:
     """A job that reads all topic assignments from ZooKeeper. Its result is AssignedBrokersRead.
 
     With `checks_copy`, it also verifies that all znodes can be migrated, unless another precondition already fails.
+    A small cluster is verified even while a broker is missing.
     """
 
     job: int

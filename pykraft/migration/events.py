@@ -120,6 +120,8 @@ class AssignedBrokersRead:
     tokens: Sequence[str] = ()
     is_copy_checked: bool = True
     """Whether the job has also verified that all of ZooKeeper's metadata can be migrated."""
+    znode_problem: str | None = None
+    """Why a znode cannot be migrated, if the job has found that while a broker was missing."""
 
 
 @dataclass(frozen=True, slots=True)

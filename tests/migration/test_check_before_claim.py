@@ -44,17 +44,23 @@ def claimed():
         yield m
 
 
-async def test_znode_validation_waits_until_every_broker_with_replicas_has_registered(checks, autojump_clock):
+@pytest.mark.parametrize(("partitions", "is_reported"), [(1_000, True), (1_001, False)])
+async def test_a_bad_znode_is_reported_with_a_missing_broker_up_to_1000_partitions(
+    checks, autojump_clock, partitions, is_reported
+):
     zookeeper = FakeZooKeeper()
-    assignment = '{"version":3,"topic_id":"MkU3OEVBNTcwNTJENDM2Qg","partitions":{"0":[1,2]}}'
+    replicas = {number: [1, 2] for number in range(partitions)}
+    assignment = json.dumps({"version": 3, "topic_id": "MkU3OEVBNTcwNTJENDM2Qg", "partitions": replicas})
     make(zookeeper, {"/controller_epoch": "1", "/brokers/ids/1": "{}", "/brokers/topics/orders": assignment})
+    make(zookeeper, {"/config/users/bad": "{"})
     async with migrating_controller(zookeeper.connect()) as controller:
         await controller.register_brokers(1)
         await controller.until(lambda: "has replicas" in controller.waiting())
-        assert not checks
+        assert ("/config/users/bad" in controller.waiting()) == bool(checks) == is_reported
         await controller.register_brokers(2)
-        await controller.until_written()
-        assert len(checks) == 1
+        await controller.until(lambda: "has replicas" not in controller.waiting())
+        assert "/config/users/bad" in controller.waiting()
+        assert controller.state is MigrationDriverState.WAIT_FOR_BROKERS
 
 
 def test_the_driver_does_not_take_over_zookeeper_if_znode_validation_was_skipped():

@@ -67,6 +67,8 @@ RECONNECTED_DELAY_MS: Final = 100
 """The delay before the driver polls after reconnecting to ZooKeeper. It limits polling if the connection flaps."""
 PROBE_DELAY_MS: Final = 100
 """How long a change waits for its ZooKeeper write before a read probes whether ZooKeeper responds at all."""
+EARLY_CHECK_PARTITIONS_MAX: Final = 1_000
+"""The most partitions with which all znodes are checked at each poll, although a broker is still missing."""
 
 _AUTH_CODES: Final = (ZkCode.NO_AUTH, ZkCode.AUTH_FAILED, ZkCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
 _LOST: Final = (ConnectionLossError, NotConnectedError, SessionExpiredError)
@@ -468,13 +470,19 @@ class MigrationRunner:
             lambda image: preconditions.replicas_not_registered(image, assigned.replicas)
         )
         refuses_credentials = (users or tokens) and not self._differences.as_kafka(Difference.UNSUPPORTED_RECORD)
-        driver_will_wait = awaits_broker or assigned.topics_without_id or refuses_credentials
-        is_checked = job.checks_copy and not driver_will_wait
-        if is_checked:
-            await self._source.check()
-        return events.AssignedBrokersRead(
-            job.job, assigned.replicas, assigned.topics_without_id, users, tokens, is_checked
+        is_too_early = awaits_broker and assigned.partition_count > EARLY_CHECK_PARTITIONS_MAX
+        read = events.AssignedBrokersRead(
+            job.job, assigned.replicas, assigned.topics_without_id, users, tokens, is_copy_checked=False
         )
+        if not job.checks_copy or is_too_early or assigned.topics_without_id or refuses_credentials:
+            return read
+        try:
+            await self._source.check()
+        except (ZnodeError, RequestFailedError) as error:
+            if not awaits_broker:
+                raise
+            return replace(read, znode_problem=self._explain(job, error))
+        return replace(read, is_copy_checked=True)
 
     async def _copy(self, job: effects.CopyMetadata) -> events.Copied:
         log.info("%s", LogLine.COPY_STARTED.text())
