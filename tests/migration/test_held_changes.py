@@ -1,4 +1,4 @@
-"""The driver delays broker requests for a new replica until ZooKeeper has the topic's current config."""
+"""The driver delays the broker requests for a new replica or transaction coordinator until ZooKeeper is ready."""
 
 import pytest
 
@@ -46,6 +46,31 @@ def test_broker_requests_for_a_recreated_topic_wait_until_zookeeper_has_the_dele
 def test_broker_requests_for_a_reassignment_wait_for_zookeeper_only_if_it_adds_a_replica(harness, replicas, waits):
     change = PartitionChangeRecord(topic_id=topic_id("old"), partition_id=0, replicas=replicas, isr=[0])
     assert bool(pauses(harness.change(change))) == waits
+
+
+@pytest.mark.parametrize(
+    ("name", "change", "waits"),
+    [
+        pytest.param("__transaction_state", {"leader": 1}, True, id="election"),
+        pytest.param("__transaction_state", {"leader": 1, "isr": [1], "replicas": [1]}, True, id="reassignment"),
+        pytest.param("__transaction_state", {"leader": 1, "isr": [1]}, False, id="slice of a fencing"),
+        pytest.param("__transaction_state", {"leader": -1, "isr": [0]}, False, id="last replica fenced"),
+        pytest.param("__transaction_state", {"leader": 0, "isr": [0]}, False, id="same leader"),
+        pytest.param("__consumer_offsets", {"leader": 1}, False, id="group coordinator"),
+    ],
+)
+def test_a_leader_change_waits_only_if_it_replaces_a_working_transaction_coordinator(harness, name, change, waits):
+    harness.create_topic(name)
+    harness.done()
+    assert bool(pauses(harness.change(PartitionChangeRecord(0, topic_id(name), **change)))) == waits
+    assert pauses(harness.responded()) == [None] * waits
+
+
+def test_an_offline_transaction_coordinator_returns_without_waiting_for_zookeeper(harness):
+    harness.create_topic("__transaction_state")
+    harness.done()
+    for leader in -1, 0:
+        assert not pauses(harness.change(PartitionChangeRecord(0, topic_id("__transaction_state"), leader=leader)))
 
 
 def test_a_topic_deleted_before_its_zookeeper_write_does_not_delay_broker_requests(harness):

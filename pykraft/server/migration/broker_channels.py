@@ -249,6 +249,7 @@ class BrokerChannels:
             if _is_registered(image, channel) and not self._is_open(channel):
                 self._keep_requests(channel)
         if len(self._unsent) > UNSENT_PARTS_MAX:
+            log.info("Too many changes wait to be sent: every broker gets all metadata instead")
             self._unsent = deque(each for each in self._unsent if each[0].is_full)
             self._kept.clear()
             for channel in self._channels.values():

@@ -31,6 +31,11 @@ def wait_for_topic(controller, name, **options):
         controller.wait_request("UpdateMetadata", broker=broker, timeout_s=TIMEOUT_S, **of_topic, **options)
 
 
+def wait_for_leader(controller, name, leader, at_broker):
+    topic = {"topic_name": name, "partition_states": {"leader": leader}}
+    controller.wait_request("LeaderAndIsr", broker=at_broker, topic_states=topic, timeout_s=TIMEOUT_S)
+
+
 def partition_counts(request):
     return {topic.topic_name: len(topic.partition_states) for topic in request.message.topic_states}
 
@@ -64,6 +69,30 @@ def test_a_partition_leader_change_reaches_brokers_while_zookeeper_is_down_and_e
     wait_for_topic(c, "old", since=before)
     c.wait_event("kafka_problem_avoided", problem="zookeeper-first", since=before, timeout_s=TIMEOUT_S)
     m.zookeeper.start()
+
+
+def test_a_killed_leader_is_replaced_at_the_brokers_while_zookeeper_is_down(m):
+    c = m.controller
+    c.create_topic("__transaction_state", assignments=[[1, 2]])
+    wait_for_topic(c, "__transaction_state")
+    m.zookeeper.stop()
+    m.broker(1).kill()
+    c.fence(1)
+    for name in "old", "__transaction_state":
+        wait_for_leader(c, name, leader=2, at_broker=2)
+    m.zookeeper.start()
+
+
+def test_a_broker_that_returns_in_a_zookeeper_outage_is_demoted_although_its_full_metadata_waits(m):
+    c = m.controller
+    m.zookeeper.stop()
+    c.fence(1, hold=True)
+    c.create_topic("new", assignments=[[2]])
+    c.unfence(1)
+    wait_for_leader(c, "old", leader=2, at_broker=1)
+    assert not c.requests("UpdateMetadata", topic_states={"topic_name": "new"})
+    m.zookeeper.start()
+    wait_for_topic(c, "new")
 
 
 def test_an_unwritable_config_znode_does_not_keep_new_topics_from_the_brokers(m, caplog):
