@@ -3,6 +3,7 @@
 import re
 import select
 import socket
+import struct
 import threading
 from contextlib import contextmanager, suppress
 from itertools import chain
@@ -13,6 +14,7 @@ from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request_header
 
 READ_BYTES = 65_536
+WATCH_EVENT_XID = -1
 
 
 def relay(port, blocked):
@@ -46,6 +48,28 @@ def relayed(port, is_cut):
             target.sendall(data)
         while client.recv(READ_BYTES):
             pass
+
+    return _listening(port, serve)
+
+
+def watchless_zookeeper(port, on_request):
+    """Yield the address of a proxy to the ZooKeeper at `port`, which drops the events of watches.
+
+    `on_request` gets the operation code and the body of each request that follows the handshake.
+    """
+
+    def serve(client, onward):
+        unread, has_connected = {client: b"", onward: b""}, False
+        for target, data in _traffic(client, onward):
+            unread[target] += data
+            while len(unread[target]) >= (end := 4 + int.from_bytes(unread[target][:4])):
+                frame, unread[target] = unread[target][:end], unread[target][end:]
+                xid, code = struct.unpack_from(">ii", frame, 4)
+                if target is onward and has_connected:
+                    on_request(code, frame[12:])
+                has_connected = True
+                if xid != WATCH_EVENT_XID:
+                    target.sendall(frame)
 
     return _listening(port, serve)
 
