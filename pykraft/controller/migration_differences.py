@@ -58,14 +58,15 @@ class Difference(Enum):
     )
     ZOOKEEPER_FIRST = Entry(
         "Each change is written to ZooKeeper by itself, and is sent to the brokers only afterwards.",
-        "Only a change that adds a topic, a partition or a replica waits for ZooKeeper, and later changes wait behind"
-        " it. Several changes can share a write. A new topic's config is written and announced with the topic, even if"
-        " it is empty.",
+        "Only a change that adds a topic, a partition or a replica, or that replaces a working transaction coordinator,"
+        " waits for ZooKeeper, and later changes wait behind it. Several changes can share a write. A new topic's"
+        " config is written and announced with the topic, even if it is empty.",
         "ZooKeeper-mode brokers learn of no new leader or ISR until ZooKeeper is back",
     )
     LOST_WRITE = Entry(
         "A change that ZooKeeper rejects is dropped, with its requests to the brokers.",
-        "All of ZooKeeper is compared with the log again, until that succeeds. The brokers get the change meanwhile.",
+        "All of ZooKeeper is compared with the log again, until that succeeds. Meanwhile the brokers get the change,"
+        " and other topics, configs and ACLs are written.",
         "neither ZooKeeper nor the ZooKeeper-mode brokers get the change before the next controller failover",
     )
     LAST_QUOTA = Entry(
