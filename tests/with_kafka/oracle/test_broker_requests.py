@@ -5,9 +5,9 @@ The checks are in the package `zk_brokers`, where each describes the problems th
 * `zookeeper_order.py`: a new replica is sent only after ZooKeeper has stored its topic's config and has responded.
 * `cache.py`: after every request, a broker lists the topics that a client can expect. This runs on several releases.
 * `broker.py`: a broker never deletes a log that it should keep, and ends with its assigned replicas and no stray log.
+* `at_rest.py`: no two unfenced brokers lead one partition, and ZooKeeper lacks only the topics that it has rejected.
 """
 
-import logging
 import shutil
 from contextlib import ExitStack
 from random import Random
@@ -19,6 +19,7 @@ import trio.testing
 from pykraft.migration import propagator
 from pykraft.migration.held_changes import HeldChanges
 from pykraft.migration.missed_deletions import MissedDeletions
+from pykraft.migration.rejected_entities import RejectedEntities
 from pykraft.server.migration import broker_channels
 from pykraft.server.migration.request_batches import Queued
 from tests.support.profile import chosen, seeds
@@ -48,13 +49,10 @@ def caches(tmp_path_factory):
 def run_story(java, caches, tmp_path, monkeypatch, caplog):
     caplog.set_level("INFO", broker_channels.__name__)
 
-    def warnings():
-        return [record.message for record in caplog.records if record.levelno > logging.INFO]
-
     def run(seed, **options):
         caplog.clear()
         directory = tmp_path / str(seed)
-        story = Story(seed, java, caches, directory, warnings, **options)
+        story = Story(seed, java, caches, directory, lambda: caplog.records, **options)
         with monkeypatch.context() as patch:
             for name, value in story.limits.items():
                 patch.setattr(broker_channels, name, value)
@@ -79,6 +77,8 @@ def run_story(java, caches, tmp_path, monkeypatch, caplog):
     "ZooKeeper rejects a write",
     "a replica is added while ZooKeeper is away",
     "a restarted broker lists an old topic",
+    "leaders are compared while a returned broker's full metadata waits",
+    "ZooKeeper is compared while it lacks a rejected topic",
     "a log is deleted",
     "a replica returns to a broker",
     "a broker is killed while it creates logs",
@@ -98,6 +98,8 @@ def test_in_like_kafka_mode_zookeeper_is_written_before_brokers_learn_of_a_new_r
 
 
 MISTAKES = {
+    "no requests are kept": (broker_channels.BrokerChannels, "_keep_requests", lambda *_: None, "two leaders"),
+    "a rejection ends the job": (RejectedEntities, "owner_of", lambda *_: None, "missing topic"),
     "no change waits for its config": (HeldChanges, "_note_configs", lambda *_: None, "unwritten config"),
     "no change waits for ZooKeeper": (HeldChanges, "first_offset", None, "no response from ZooKeeper"),
     "no INCREMENTAL request follows a rejection": (broker_channels, "is_rejected_full", lambda *_: False, "replica"),

@@ -180,6 +180,12 @@ class Broker:
             if given and self._story.lost_at.get((given.topic_id, number, self.id), -math.inf) <= given.partition_epoch:
                 self._report(f"deleted log: {topic}-{number}, which it should keep, by {_summary(request)}")
 
+    def led_partitions(self):
+        """Return the topic id and the number of each partition for which Kafka's code acts as the leader."""
+        replicas = self._run("describe")["replicas"]
+        led = {partition for partition, (leader, *_) in replicas.items() if leader == self.id}
+        return {(id_, number) for (topic, number, _), id_ in self._logs.items() if f"{topic}-{number}" in led}
+
     def note_failover(self, image):
         """Record that the new controller knows nothing of the deletions that the broker has missed so far."""
         self._forgotten |= self._old_logs(image)

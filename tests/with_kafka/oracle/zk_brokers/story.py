@@ -4,6 +4,7 @@ The controller consists of pykraft's real writer, migration runner and broker ch
 simulated.
 """
 
+import logging
 import math
 from functools import partial
 from random import Random
@@ -34,6 +35,7 @@ from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from tests.migration.migrating_controller import NODE_ID, Log, make, migrating_controller
 from tests.server.channels import is_sending
 from tests.support.situations import reached
+from tests.with_kafka.oracle.zk_brokers.at_rest import ChecksAtRest
 from tests.with_kafka.oracle.zk_brokers.broker import Broker
 from tests.with_kafka.oracle.zk_brokers.zookeeper_order import ZooKeeperOrder
 
@@ -41,21 +43,22 @@ BROKER_IDS = 1, 2, 3
 NAMES = "a", "b", "c"
 PARTITIONS_MAX = 4
 STEPS = 80
-PAUSES_S = 0, 0, 0, 0, 0.001, 0.01, 0.1, 2
+REST_S = 2
+PAUSES_S = 0, 0, 0, 0, 0.001, 0.01, 0.1, REST_S
 LEVEL = MetadataVersion.IBP_3_9_IV0.value
 
 
 class Story:
     """One seeded run of a controller in dual write, with three brokers and random operations and faults.
 
-    `findings` lists the problems found, and `lines` is a trace of the run. `warnings` returns the controller's
-    warnings. `java` runs commands in ZkBrokers.java, and `caches` maps each release to a function that runs commands in
+    `findings` lists the problems found, and `lines` is a trace of the run. `logged` returns the controller's log
+    records. `java` runs commands in ZkBrokers.java, and `caches` maps each release to a function that runs commands in
     ZkCaches.java.
     """
 
-    def __init__(self, seed, java, caches, directory, warnings, *, like_kafka=False):
+    def __init__(self, seed, java, caches, directory, logged, *, like_kafka=False):
         self.rng = rng = Random(seed)
-        self.java, self.caches, self._warnings, self._like_kafka = java, caches, warnings, like_kafka
+        self.java, self.caches, self.logged, self._like_kafka = java, caches, logged, like_kafka
         self.findings, self.lines = [], []
         self.fault_rate = rng.choice((0, 0.02, 0.1))
         self.rejection_rate = rng.choice((0, 0, 0, 0.05))
@@ -75,7 +78,7 @@ class Story:
         self._log = Log(commit_s=rng.choice((0, 0.002)))
         self._zookeeper = FakeZooKeeper(latency_s=rng.choice((0, 0.002, 0.02)))
         self.zookeeper_order = ZooKeeperOrder(self._zookeeper)
-        self._controller = None
+        self._controller = self._checks = None
         make(self._zookeeper, {"/controller_epoch": "1", **{f"/brokers/ids/{each}": "{}" for each in BROKER_IDS}})
 
     def note(self, line):
@@ -83,7 +86,8 @@ class Story:
 
     def has_warned(self, broker_id):
         names = f"Broker {broker_id} ", f"Broker {broker_id}:"
-        return any(name in line and "INCONSISTENT_TOPIC_ID" in line for line in self._warnings() for name in names)
+        warnings = [record.message for record in self.logged() if record.levelno > logging.INFO]
+        return any(name in line and "INCONSISTENT_TOPIC_ID" in line for line in warnings for name in names)
 
     async def run(self):
         try:
@@ -106,6 +110,7 @@ class Story:
             ) as self._controller,
             trio.open_nursery() as nursery,
         ):
+            self._checks = ChecksAtRest(self, self._controller, self._brokers, self._zookeeper, is_failover=epoch > 1)
             self._follow(self._controller.image)
             self._controller.writer.subscribe(self._follow)
             await nursery.start(self._controller.channels.run)
@@ -114,12 +119,18 @@ class Story:
                 await self._controller.until_written()
             for _ in range(STEPS // self._terms):
                 await self._step()
-                if pause_s := self.rng.choice(PAUSES_S):
+                if (pause_s := self.rng.choice(PAUSES_S)) == REST_S:
+                    await self._rest()
+                elif pause_s:
                     await trio.sleep(pause_s)
             if epoch == self._terms:
                 await self._end()
             nursery.cancel_scope.cancel()
         port.close()
+
+    async def _rest(self):
+        await trio.sleep(REST_S)
+        await self._checks.run()
 
     def _follow(self, image, _delta=None):
         """Record which replicas a committed change has added or removed, compared with the previous image."""
@@ -176,6 +187,7 @@ class Story:
             self._configure: 1,
             self._delay_write: 1,
             self._close_config: 0.2,
+            self._configure_closed: 0.4,
         }
         on_brokers = {
             self._kill: 1,
@@ -183,6 +195,7 @@ class Story:
             self._pause: 1,
             self._fence: 1,
             self._bring_back: 6,
+            self._return_in_outage: 0.7,
             self._flush: 3,
             self._use_other_disk: 1,
             self._toggle_zookeeper: 0.4 if self._zookeeper.is_running else 3,
@@ -226,8 +239,18 @@ class Story:
         self._zookeeper.inject(Fault(FaultKind.SLOW, On.WRITE, f"/brokers/topics/{name}", delay_s=delay_s))
 
     async def _close_config(self, name):
-        times = self.rng.choice((1, 5))
+        times = self.rng.choice((1, 5, 8))
         self._zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, f"/config/topics/{name}", times=times))
+
+    async def _configure_closed(self, name):
+        """Change a config that ZooKeeper rejects, and then the other topics."""
+        await self._close_config(name)
+        await self._configure(name)
+        await trio.sleep(self.rng.choice(PAUSES_S))
+        for other in NAMES:
+            if other != name:
+                await self.rng.choice((self._configure, self._recreate))(other)
+        await self._rest()
 
     async def _create(self, name):
         await self._write(create_topics, self._creation(name), 7)
@@ -312,6 +335,22 @@ class Story:
             )
             assert await self._write(register_broker, request)
         await self._heartbeat(broker, want_fence=False)
+
+    async def _return_in_outage(self, broker):
+        """Fence a broker while ZooKeeper is down, and let it return behind a change that waits for ZooKeeper."""
+        await trio.sleep(self.rng.choice((0, REST_S, REST_S)))
+        if self._zookeeper.is_running:
+            await self._toggle_zookeeper(broker)
+        for _ in range(self.rng.choice((1, 1, 2))):
+            if self.rng.random() < 0.5:
+                await self._pause(broker)
+            await self._elect(self.rng.choice(NAMES))
+            await self._fence(broker)
+            await self._recreate(self.rng.choice(NAMES))
+            await self._bring_back(broker)
+        await self._rest()
+        if self.rng.random() < 0.7:
+            await self._toggle_zookeeper(broker)
 
     async def _flush(self, broker):
         if broker.is_running:

@@ -1,7 +1,7 @@
 """Checks that a new replica is sent to brokers only after ZooKeeper has stored its topic's config and has responded.
 
-After ZooKeeper rejects a write with NO_AUTH, the requirement of a stored config is waived until ZooKeeper's topic
-configs match the image again.
+After ZooKeeper rejects a topic's config with NO_AUTH, the requirement of a stored config is waived for that topic,
+until `/migration` gets a new offset.
 
 The check observes the committed image, the znodes and the controller's ZooKeeper requests. It does not rely on the
 migration driver's state.
@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.paths import topic_of
 from pykraft.zookeeper.port import failed_index
 from tests.migration.migrating_controller import content
 from tests.support.situations import reached
@@ -37,9 +38,8 @@ class ZooKeeperOrder:
     def __init__(self, zookeeper):
         self._zookeeper = zookeeper
         self._waiting = []
-        self._image = None
-        self._follows_rejection = False
-        """True from when ZooKeeper rejects a write with NO_AUTH until its topic configs match the image again."""
+        self.rejected_topics = {}
+        """The topics whose write ZooKeeper has rejected since `/migration` got its offset, each with that offset."""
 
     def watch(self, port):
         """Wrap the controller's ZooKeeper client `port` to observe the responses to its reads and writes."""
@@ -52,7 +52,7 @@ class ZooKeeperOrder:
                     replica.has_response = True
                 if is_write and (index := failed_index(results)) is not None and results[index].code is ZkCode.NO_AUTH:
                     reached("ZooKeeper rejects a write")
-                    self._follows_rejection = True
+                    self.rejected_topics[topic_of(operations[index].path)] = self._stored_offset()
                 self._read_configs()
                 return results
 
@@ -62,7 +62,6 @@ class ZooKeeperOrder:
 
     def on_change(self, image, new_replicas):
         """Note a committed change. `new_replicas` has the topic id, partition and broker of each added replica."""
-        self._image = image
         topics = {uuid_to_text(topic.id): topic for topic in image.topics_by_id.values()}
         for topic_id, number, _ in sorted(new_replicas):
             reached("a replica is added while ZooKeeper is away", not self._zookeeper.is_running)
@@ -84,13 +83,13 @@ class ZooKeeperOrder:
 
     def _read_configs(self):
         for replica in self._waiting:
-            replica.has_config |= self._follows_rejection or self._stored_config(replica.name) in replica.configs
+            is_waived = replica.name in self.rejected_topics
+            replica.has_config |= is_waived or self._stored_config(replica.name) in replica.configs
         self._waiting = [replica for replica in self._waiting if not (replica.has_config and replica.has_response)]
-        if self._follows_rejection:
-            names = {*self._image.topics_by_name, *self._zookeeper.tree.nodes["/config/topics"].children}
-            self._follows_rejection = any(
-                self._stored_config(name) != self._image.topic_configs(name) for name in names
-            )
+        self.rejected_topics = {name: at for name, at in self.rejected_topics.items() if at == self._stored_offset()}
+
+    def _stored_offset(self):
+        return content(self._zookeeper, "/migration")["kraft_metadata_offset"]
 
     def _stored_config(self, name):
         path = f"/config/topics/{name}"
