@@ -491,6 +491,21 @@ def pytest_runtest_teardown_failed() -> Iterator[None]:
         watching.remove_rules_of_test()
 
 
+def pytest_keyboard_interrupt() -> None:
+    """Keep the rules that have not fired before Ctrl-C from raising an error while pytest ends the session."""
+    if watching := _loaded():
+        watching.excuse_unfired_rules(with_shared=True)
+
+
+def pytest_exception_interact(call: pytest.CallInfo[Any]) -> None:
+    """Keep the rules that have not fired before a timeout from failing the test a second time."""
+    error = call.excinfo and call.excinfo.value
+    # pytest-timeout has no exception class of its own.
+    is_timeout = isinstance(error, pytest.fail.Exception) and str(error).startswith("Timeout")
+    if is_timeout and (watching := _loaded()):
+        watching.excuse_unfired_rules(with_shared=False)
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
     """Add sections to a failed test's report: client activity first, and the nodes' requests, events and logs last.

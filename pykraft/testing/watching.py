@@ -111,6 +111,12 @@ def remove_rules_of_test() -> None:
         rule.remove()
 
 
+def excuse_unfired_rules(*, with_shared: bool) -> None:
+    """Make the fault rules of an interrupted test optional, and with `with_shared` those of shared fixtures too."""
+    for rule in _all_rules() if with_shared else _all_rules() - _shared_rules:
+        rule.optional = True
+
+
 def _used(fixture_names: Collection[str], *, uses_shared: bool) -> set[str]:
     return {
         each.cluster_id

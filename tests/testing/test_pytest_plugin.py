@@ -186,6 +186,7 @@ def test_interrupted(kafka_migration, number):
             os.kill(os.getpid(), signals.pop())
         return True
 
+    kafka_migration.controller.on("DeleteTopics", drop=True)  # This rule never fires.
     kafka_migration.controller.on("BrokerRegistration", when=interrupt, drop=True, times=None)
     kafka_migration.advance("dual-write")
 
