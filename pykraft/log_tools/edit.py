@@ -306,7 +306,8 @@ def edit(
         else:
             part.unlink(missing_ok=True)
     if edits.drop:
-        editor.report.contradiction = first_new_finding(log, target, editor.new_end, progress)
+        with suppress(NotALogError):  # A copy without any batch has no contradiction.
+            editor.report.contradiction = first_new_finding(log, target, editor.new_end, progress)
     return editor.report
 
 

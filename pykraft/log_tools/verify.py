@@ -261,9 +261,9 @@ class Verifier:
 def first_new_finding(
     original: StoredLog, copy: Path, new_offset: Callable[[int], int], progress: Progress | None = None
 ) -> Finding | None:
-    """Return the first defect of an edited copy at a place where the original log has none. Raises OSError.
+    """Return the first defect of an edited copy at a place where the original log has none.
 
-    `new_offset` maps an offset in the original's segments to the offset in the copy.
+    `new_offset` maps an offset in the original's segments to the offset in the copy. Raises NotALogError, OSError.
     """
     if not copy.is_dir():  # The name of a single file does not say what it holds.
         checkpoints = tuple(Checkpoint(end, copy) for end, _ in original.checkpoints[:1])
