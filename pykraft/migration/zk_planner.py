@@ -391,6 +391,8 @@ class ZkPlanner:
             return []
         following = image.producer_ids.next_producer_id
         if held is not None:
+            if not self.tidies and held.block_end + 1 >= following:
+                return []  # After a rollback the next block begins behind this one, so no producer id is used twice.
             # A broker writes the block that it has taken, a dual write the next free one.
             ours = held.broker == DUAL_WRITE_PRODUCER_BROKER and not self._rewrites
             if (held.block_start if ours else held.block_end + 1) == following:
