@@ -17,10 +17,9 @@ from pykraft.common.terminal import one_line
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
-from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
 from pykraft.migration_tools.read_progress import ReportingPort
-from pykraft.migration_tools.zk_comparison import Compare, missing_operations, overwritten_values
+from pykraft.migration_tools.zk_comparison import Compare, UnknownSecrets, missing_operations, overwritten_values
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
 from pykraft.zookeeper.errors import ZkCode
@@ -104,7 +103,7 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
         "--properties",
         type=Path,
         metavar="FILE",
-        help="a controller's server.properties; required if the cluster uses password.encoder.secret",
+        help="a controller's server.properties; without its password.encoder.secret, encrypted values are not compared",
     )
     parser.add_argument(
         "--timeout",
@@ -122,7 +121,8 @@ async def run_diff(options: argparse.Namespace) -> int:
     """Print the differences and return the exit code."""
     check_security_files(options)
     properties = KafkaConfig.of({}) if options.properties is None else KafkaConfig.read(options.properties)
-    passwords = password_encoder(properties.get("password.encoder.secret", ""), properties.known) or PlainPasswords()
+    unknown_secrets = UnknownSecrets()
+    passwords = password_encoder(properties.get("password.encoder.secret", ""), properties.known) or unknown_secrets
 
     read_image = image_reader(options)
 
@@ -137,6 +137,8 @@ async def run_diff(options: argparse.Namespace) -> int:
                 f"{paths.REASSIGN_PARTITIONS} holds a reassignment that no KRaft controller reads, and that begins"
                 " after a rollback: to run it now, submit it with kafka-reassign-partitions and delete that znode"
             )
+    if unknown_secrets.has_met_one:
+        say("Not compared: the values of encrypted configs. Give --properties a file with password.encoder.secret")
     for operation in operations:
         writes = [_write(op, held.get(op.path)) for op in operation.ops]
         if options.json:

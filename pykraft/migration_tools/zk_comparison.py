@@ -28,6 +28,7 @@ from pykraft.zookeeper.port import Create, DataResult, ZooKeeperPort
 FIRST_PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 0.5
 """The longest pause before differing znodes are read again. The pause doubles until it reaches this."""
+_ENCRYPTED_FIELD: Final = "encryptedPassword"
 Compare: TypeAlias = Callable[[MetadataImage], list[ZkOperation]]
 
 
@@ -65,12 +66,19 @@ async def missing_operations(
 
 
 class UnknownSecrets:
-    """Replaces `PasswordEncoder` when password.encoder.secret is unknown: a decoded value equals any string."""
+    """Replaces `PasswordEncoder` when password.encoder.secret is unknown: an encrypted value equals any string."""
+
+    def __init__(self) -> None:
+        self.has_met_one = False
+        """Whether an encrypted value was read, and so left out of the comparison."""
 
     def encode(self, password: str) -> str:
         return password
 
     def decode(self, encoded: str) -> str:
+        if _ENCRYPTED_FIELD not in encoded:  # A cluster without that setting stores its secrets as they are.
+            return encoded
+        self.has_met_one = True
         return _AnyText(encoded)
 
 
