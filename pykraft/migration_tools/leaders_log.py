@@ -17,7 +17,8 @@ from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration_tools.directory_history import DirectoryHistory
 from pykraft.migration_tools.idle_writes import OffsetWatch
 from pykraft.migration_tools.leader_history import LeaderHistory
-from pykraft.migration_tools.past_registrations import whole_history
+from pykraft.migration_tools.past_records import whole_history
+from pykraft.migration_tools.single_delta import SingleDelta
 from pykraft.migration_tools.unwritten import Change, Unwritten, subject_of
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message
@@ -50,6 +51,9 @@ class LeadersLog:
         self._quorum: QuorumFacts | None = None
         self.directories = DirectoryHistory()
         self.leaders = LeaderHistory()
+        self.delta = SingleDelta()
+        self._has_unread_past = False
+        """Whether a snapshot was loaded since the last attempt to read the whole log."""
         self.epoch_starts: list[EpochStart] = []
         self._accepted_id: tuple[str, int] | None = None
         """The last (cluster id, leader epoch) for which the leader accepted a Fetch with that cluster id."""
@@ -64,6 +68,7 @@ class LeadersLog:
                 self.unwritten = Unwritten()
                 self.directories = DirectoryHistory()
                 self.leaders = LeaderHistory()
+                self.delta = SingleDelta()
                 self._accepted_id = None
                 reader = LogReader(lambda record, offset: self._remember(record, offset, reader))
             first_unread = reader.next_offset
@@ -149,9 +154,28 @@ class LeadersLog:
         Updates `directories`. Raises NodeRequestError.
         """
         if self.directories.has_unread_past and self.directories.unknown(image):
-            whole = await whole_history(self.search.addresses, self._security, image.offset + 1) or self.directories
-            whole.supersede(self.directories)
-            self.directories = whole
+            await self._read_past(image)
+
+    @property
+    def hides_deletions(self) -> bool:
+        """Whether a snapshot has replaced records since the copy that the leader may still have."""
+        return self._has_unread_past and self.delta.lacks_records
+
+    async def read_deletions(self) -> MetadataImage:
+        """Return the committed image, and bring `delta` up to it with all records that the leader has.
+
+        The records before the snapshot are fetched only once. Raises NodeRequestError.
+        """
+        image = await self.image()
+        if self.hides_deletions:
+            await self._read_past(image)
+        return image
+
+    async def _read_past(self, image: MetadataImage) -> None:
+        whole = await whole_history(self.search.addresses, self._security, image.offset + 1)
+        directories, self.delta = whole or (self.directories, self.delta)
+        directories.supersede(self.directories)
+        self.directories, self._has_unread_past = directories, False
 
     async def read_hidden_changes(self, image: MetadataImage) -> None:
         """Fetch the changes that ZooKeeper still lacks and that were only seen as part of a snapshot.
@@ -188,6 +212,10 @@ class LeadersLog:
     def _remember(self, record: Message, offset: int, reader: LogReader | None) -> None:
         self.directories.add(record, offset)
         self.leaders.add(record, offset)
+        is_of_snapshot = reader is not None and reader.batch is None
+        if is_of_snapshot and offset != self.delta.snapshot_offset:
+            self.delta, self._has_unread_past = SingleDelta(offset), True
+        self.delta.add(record, offset)
         if reader is not None and reader.batch is not None and (change := _change(record, offset, reader.batch)):
             self.unwritten.changes.append(change)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Final, TypeAlias, TypeVar
 
+from pykraft.common.java.hashes import INT_MIN, hash_code
 from pykraft.protocol.message import Message
 
 MessageT = TypeVar("MessageT", bound=Message)
@@ -13,15 +14,12 @@ KeyAndValue: TypeAlias = tuple[bytes | None, bytes | None]
 """An encoded record; one without a value deletes its key."""
 
 _VERSION: Final = struct.Struct(">h")
-_INT_MIN: Final = -(2**31)
 
 
 def partition_for(key: str, partitions: int) -> int:
     """Return the partition of a group id or a transactional id, from Java's String.hashCode as in Kafka."""
-    code = 0
-    for (unit,) in struct.iter_unpack(">H", key.encode("utf-16-be", "surrogatepass")):
-        code = (31 * code + unit - _INT_MIN) % 2**32 + _INT_MIN
-    return 0 if code == _INT_MIN else abs(code) % partitions
+    code = hash_code(key)
+    return 0 if code == INT_MIN else abs(code) % partitions
 
 
 def encode_versioned(message: Message, version: int) -> bytes:
