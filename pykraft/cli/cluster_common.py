@@ -35,6 +35,18 @@ def node_ids(text: str) -> frozenset[int]:
         raise argparse.ArgumentTypeError(f"{text!r} is not ID,ID,…") from None
 
 
+def accept_option(parser: argparse.ArgumentParser) -> None:
+    """Add `--accept`, which takes the ids of migration findings."""
+    parser.add_argument(
+        "--accept",
+        nargs="+",
+        default=[],
+        action="extend",
+        metavar="ID",
+        help="ids of findings that you have judged harmless, as in the `accept` list of a plan",
+    )
+
+
 def zookeeper_option(parser: argparse.ArgumentParser, *, required: bool) -> None:
     """Add --zookeeper and --zk-tls-config-file."""
     parser.add_argument(

@@ -128,6 +128,14 @@ class Code(StrEnum):
     VOTER_NOT_IN_PLAN = "voter-not-in-plan"
     ZOOKEEPER_LACKS = "zookeeper-lacks"
 
+    # The changes during dual write that Kafka's nodes get wrong.
+    ACL_WITH_SLASH = "acl-with-slash"
+    CLIENT_METRICS = "client-metrics"
+    ESCAPED_ADDRESS = "escaped-address"
+    RECREATED_TOPIC = "recreated-topic"
+    REPLAYED_LOG = "replayed-log"
+    WRONG_CONFIG = "wrong-config"
+
     # The comparison of the cluster's behaviour with the baseline.
     CHANGED = "changed"
     NOT_COMPARED = "not-compared"

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from pykraft.common.wording import some
+from pykraft.common.wording import NAMED_MAX, counted, some
 from pykraft.migration_tools.codes import Code
 
 ID_NAMES_MAX: Final = 3
@@ -77,8 +77,22 @@ def blockers(findings: Iterable[Finding]) -> list[Finding]:
     return [finding for finding in findings if finding.severity is Severity.BLOCKER]
 
 
+def shortened(findings: Iterable[Finding]) -> list[str]:
+    """Return the texts of at most NAMED_MAX findings of each code and severity, and lines that count the others."""
+    groups: dict[tuple[Severity, Code], list[str]] = {}
+    for finding in findings:
+        groups.setdefault((finding.severity, finding.code), []).append(str(finding))
+    texts = []
+    for (severity, code), group in groups.items():
+        texts += group[:NAMED_MAX]
+        if len(group) > NAMED_MAX:
+            count = counted(len(group) - NAMED_MAX, "further finding")
+            texts.append(f"{severity.upper()} {code}: {count}, to be listed once those above are repaired or accepted")
+    return texts
+
+
 class Acceptances:
-    """The finding ids in the plan's `accept` list. Tracks which of them have matched a finding."""
+    """The finding ids in a plan's `accept` list or in `--accept`. Tracks which of them have matched a finding."""
 
     def __init__(self, ids: Iterable[str] = ()) -> None:
         self._has_matched = dict.fromkeys(ids, False)

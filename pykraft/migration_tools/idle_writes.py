@@ -4,9 +4,11 @@ From 3.5 on, Kafka's controller stores its offset in /migration after every reco
 log. If the response to one such write is lost, the controller never learns the znode's new version, and all its later
 writes fail. With such a controller, a /migration offset that stays behind a growing log indicates a fault.
 
-This does not hold for Kafka 3.4, which makes no idle writes, or during a controller's initial sync, when /migration
-keeps the offset of the copy or of an earlier leader. pykraft's controller makes no idle writes either, because they
-would trigger a test's ZooKeeper interception rules.
+Until such a controller has ended its sync, /migration keeps the offset of the copy or of an earlier leader. That is no
+fault, but the controller sends nothing to the brokers yet, so dual write does not count as working either.
+
+Kafka 3.4 makes no idle writes. Neither does pykraft's controller, because they would trigger a test's ZooKeeper
+interception rules.
 
 pykraft's controller is recognised by the order of the keys in /migration, which needs no additional request or znode.
 Every release of pykraft uses the same order, with and without `like_kafka`, whereas Kafka uses the order of a Scala

@@ -71,7 +71,7 @@ class BusyZnodes:
         """Return `operations` without those on constantly changing znodes. Raises ZnodeError, ZooKeeperError."""
         if self._first_offset is None:
             self._first_offset = log_offset
-        writes = [op for operation in operations for op in _metadata_writes(operation)]
+        writes = [op for operation in operations for op in metadata_writes(operation)]
         if not writes:
             return operations
         migration, *results = await get_data_many(self._port, [paths.MIGRATION, *(op.path for op in writes)])
@@ -83,9 +83,9 @@ class BusyZnodes:
         return [operation for operation in operations if not self._is_busy(operation)]
 
     def _is_busy(self, operation: ZkOperation) -> bool:
-        return bool(operation.ops) and all(op.path in self._busy for op in _metadata_writes(operation))
+        return bool(operation.ops) and all(op.path in self._busy for op in metadata_writes(operation))
 
 
-def _metadata_writes(operation: ZkOperation) -> list[Op]:
+def metadata_writes(operation: ZkOperation) -> list[Op]:
     """Return an operation's znode writes, excluding those that create change notifications."""
     return [op for op in operation.ops if not getattr(op, "sequential", False)]

@@ -16,22 +16,37 @@ Steps = tuple[str, ...]
 
 BEFORE_BROKER_RESTART: Final = "only if its partitions keep min.insync.replicas in-sync replicas without it"
 BEFORE_FAILOVER: Final = (
-    "Run `pykraft zk diff` before and after a restart of the active controller: its successor overwrites what other"
-    " programs wrote to ZooKeeper, and Kafka's controller can erase SCRAM credentials there"
+    "Before a restart of Kafka's controller, run `pykraft migration status --max-lag 0`, and make the repairs of its"
+    " findings replayed-log, acl-with-slash and client-metrics and of the znodes that it names: otherwise the restart"
+    " can delete messages, erase SCRAM credentials or end dual write. Also run `pykraft zk diff` before and after the"
+    " restart, since the next active controller overwrites what other programs wrote to ZooKeeper"
 )
-"""The caution that accompanies any advice to restart the active controller during dual write."""
+"""The caution that precedes any advice to restart the active controller during dual write."""
+FAILOVER: Final = f"{BEFORE_FAILOVER}. With that done, restart the active controller"
 _BETWEEN_RESTARTS: Final = "restart a broker only while no partition is under-replicated"
 AFTER_IDLE_STANDSTILL: Final = (
     "set a topic's config to a new value. If /migration still does not move, the controller's writes fail, as after a"
-    f" pause of ZooKeeper: restart no broker, and restart the active controller. {BEFORE_FAILOVER}"
+    f" pause of ZooKeeper: restart no broker, since only a controller failover helps. {FAILOVER}"
+)
+DURING_SYNC: Final = (
+    "Restart no broker, and wait: the sync of a large cluster takes minutes. Set a topic's config to a new value, which"
+    " moves /migration if the sync has ended. If it does not move, read the controller's log, and remove the cause of"
+    " any error: the controller repeats a failed sync by itself"
 )
 IF_WRITES_ARE_REJECTED: Final = (
     "If the active controller logs NoAuth, first correct the ACLs of those znodes or the controllers' ZooKeeper login"
 )
 _PROVE_DUAL_WRITE: Final = (
     "before each restart, prove that dual write works: set a topic's config to a new value, and go on only if"
-    " `pykraft migration status --max-lag 0` with these options then says `on track`"
+    " `pykraft migration status --max-lag 0` for this cluster then says `on track`"
 )
+
+
+def repair_by_hand(repairs: Sequence[str]) -> str:
+    """Return a sentence, with a leading full stop, that lists the repairs of znodes; empty if there are none."""
+    if not repairs:
+        return ""
+    return f". Kafka's controller cannot repair some znodes, so use zookeeper-shell to {'; '.join(repairs)}"
 
 
 def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: Iterable[int], last: int | None) -> Steps:

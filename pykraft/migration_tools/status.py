@@ -15,12 +15,15 @@ from typing import Final, NamedTuple
 import msgspec
 
 from pykraft.common.terminal import one_line
-from pykraft.common.wording import some
+from pykraft.common.wording import NAMED_MAX, some, some_lines
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import claim_record, preconditions, refused_logs
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import next_steps
+from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.findings import Finding, blockers, finding_id
+from pykraft.migration_tools.hazards import SYNC_STOPPERS
 from pykraft.migration_tools.leader_history import LeaderHistory
 from pykraft.migration_tools.links import Link
 from pykraft.zookeeper.znodes import Controller
@@ -187,6 +190,21 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The znodes that a comparison of all znodes has found to differ from the log."""
     closed_znodes: Sequence[str] = ()
     """The znodes that could not be compared with the log, because ZooKeeper denies reading them."""
+    differences_id: str = Code.ZOOKEEPER_LACKS
+    """The id with which the operator accepts `differing_znodes`."""
+    znode_repairs: Sequence[str] = ()
+    """The instructions for the differing znodes that a failover of Kafka's controller would not repair."""
+    may_be_syncing: bool = False
+    """Whether a controller that writes /migration after every record has not moved it since its copy or election."""
+    hazards: Sequence[Finding] = ()
+    """The findings about the changes that Kafka's nodes get wrong, as far as they were checked."""
+    accepts: Callable[[str], bool] = lambda _: False
+    """Tells whether the operator has accepted an id."""
+
+    @property
+    def has_kafkas_problems(self) -> bool:
+        """Whether ZooKeeper shows that the active controller is Kafka's, or pykraft's with `like_kafka`."""
+        return self.zookeeper is not None and not self.zookeeper.has_pykraft_claim
 
 
 def has_claimed_zookeeper(facts: StatusFacts) -> bool:
@@ -306,6 +324,11 @@ def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
 def is_dual_write_working(facts: StatusFacts) -> bool:
     """Whether the `dual-write` stage has the state DONE, and the ZooKeeper address does not seem wrong."""
     return not has_wrong_zookeeper(facts) and _dual_write(facts).state is StageState.DONE
+
+
+def has_taken_over(facts: StatusFacts) -> bool:
+    """Whether the active controller has claimed this cluster's ZooKeeper for dual write, with the right log."""
+    return not has_wrong_zookeeper(facts) and _without_takeover(facts) is None
 
 
 def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
@@ -547,6 +570,8 @@ def _reassignments(facts: StatusFacts) -> _Result:
         return _unknown("reassignments are in ZooKeeper until the copy")
     if not (found := reassigning(facts)):
         return _done("no reassignment is in progress")
+    if facts.accepts(finding_id(Code.REASSIGNMENT, *found)):
+        return _done(f"the reassignment of {some(sorted(found))} is accepted")
     return _blocked(
         f"{some(sorted(found))} being reassigned: wait for the reassignment, or cancel it"
         " (kafka-reassign-partitions --cancel)"
@@ -611,13 +636,18 @@ def may_miss_a_voter(facts: StatusFacts) -> bool:
 
 
 def _dual_write(facts: StatusFacts) -> _Result:
+    return _without_takeover(facts) or _progress_of_dual_write(facts)
+
+
+def _without_takeover(facts: StatusFacts) -> _Result | None:
+    """Evaluate the dual-write stage, or return None if the controller has taken over and only its progress counts."""
     image, zookeeper = facts.image, facts.zookeeper
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
         return _done("ended: ZooKeeper is no longer updated")
     if image.zk_migration_state is not ZkMigrationState.MIGRATION:
         return _waiting("starts automatically after the copy: nothing to do")
     if zookeeper is None:
-        return _unknown("the last written offset is in ZooKeeper")
+        return _unknown("only ZooKeeper shows whether the controller's writes arrive")
     holder, stored = zookeeper.controller, zookeeper.migration
     if holder is None or not holder.is_kraft:
         who = "nobody" if holder is None else f"ZooKeeper-mode broker {holder.broker_id}"
@@ -637,8 +667,8 @@ def _dual_write(facts: StatusFacts) -> _Result:
         )
     if not stored.initial_migration_complete:
         return _blocked(
-            "/migration has no offset although the copy is committed: if that lasts, restart the active controller, or"
-            f" after a completed rollback start with an empty data directory. {next_steps.BEFORE_FAILOVER}"
+            "/migration has no offset although the copy is committed. After a completed rollback, start with an empty"
+            f" data directory. Otherwise, if this lasts, a controller failover helps. {next_steps.FAILOVER}"
         )
     if not has_claimed_zookeeper(facts) or facts.is_log_behind:
         return _blocked(
@@ -646,23 +676,49 @@ def _dual_write(facts: StatusFacts) -> _Result:
             f" {facts.leader_epoch}. That is normal for a moment after a failover. If it lasts, read the controller's"
             f" log, and {Link.CONTROLLER_TO_ZOOKEEPER.advice}"
         )
-    return _progress_of_dual_write(facts, holder.broker_id, stored)
+    return None
 
 
-def _progress_of_dual_write(facts: StatusFacts, controller_id: int, stored: ZkMigrationLeadershipState) -> _Result:
+def stopped_id(facts: StatusFacts) -> str:
+    """Return the id with which an operator accepts that the active controller does not move /migration."""
+    return finding_id(Code.DUAL_WRITE_STOPPED, str(facts.leader_id))
+
+
+def sync_stoppers(hazards: Sequence[Finding]) -> str:
+    """Return a sentence, with a leading full stop, that names what makes a sync fail; empty if nothing is known."""
+    found = _in_one_line([each for each in hazards if each.code in SYNC_STOPPERS])
+    return f". This stops a sync: {'; '.join(found)}" if found else ""
+
+
+def _progress_of_dual_write(facts: StatusFacts) -> _Result:
+    assert facts.zookeeper is not None
+    holder, stored = facts.zookeeper.controller, facts.zookeeper.migration
+    assert holder is not None
+    assert stored is not None
+    controller_id = holder.broker_id
     offsets = f"/migration is at offset {stored.kraft_metadata_offset}, the log at {facts.image.offset}"
-    if facts.is_lag_confirmed and (facts.stands_still or facts.unwritten > facts.lag_max):
+    repairs = sync_stoppers(facts.hazards) + next_steps.repair_by_hand(facts.znode_repairs)
+    is_lagging = facts.is_lag_confirmed and (facts.stands_still or facts.unwritten > facts.lag_max)
+    has_stopped = facts.have_idle_writes_stopped and not facts.accepts(stopped_id(facts))
+    if facts.may_be_syncing and (is_lagging or has_stopped):
+        id_ = "" if is_lagging else f"; id: {stopped_id(facts)}"
+        return _blocked(
+            f"controller {controller_id} has not moved /migration since it took over, so it may still be in its sync,"
+            f" during which brokers get no metadata ({offsets}{id_}). {next_steps.DURING_SYNC}{repairs}"
+        )
+    if is_lagging:
         still = f", and nothing was written for {STANDSTILL_S:g} s" if facts.stands_still else ""
         return _blocked(
             f"ZooKeeper is {facts.unwritten} records behind{still} ({offsets}). Restart no broker. Read the active"
             " controller's log: it may still be catching up, as in the sync after a failover. If its writes fail, check"
-            f" that ZooKeeper is up. {next_steps.IF_WRITES_ARE_REJECTED}. If ZooKeeper still stays behind, restart that"
-            f" controller. {next_steps.BEFORE_FAILOVER}"
+            f" that ZooKeeper is up. {next_steps.IF_WRITES_ARE_REJECTED}{repairs}. If ZooKeeper still stays behind, a"
+            f" controller failover helps. {next_steps.FAILOVER}"
         )
-    if facts.have_idle_writes_stopped:
+    if has_stopped:
         return _blocked(
             f"/migration has not moved for {STANDSTILL_S:g} s, although controller {controller_id} writes it even when"
-            f" idle ({offsets}). To test dual write, {next_steps.AFTER_IDLE_STANDSTILL}"
+            f" idle ({offsets}; id: {stopped_id(facts)}){repairs}. To test dual write,"
+            f" {next_steps.AFTER_IDLE_STANDSTILL}"
         )
     not_compared = ""
     if facts.closed_znodes:
@@ -673,9 +729,10 @@ def _progress_of_dual_write(facts: StatusFacts, controller_id: int, stored: ZkMi
     if facts.differing_znodes:
         return _blocked(
             f"ZooKeeper differs from the metadata log in {_znodes(facts.differing_znodes)}: the controller has dropped"
-            " a write, or another program has changed the znodes. Restart no broker."
+            f" a write, or another program has changed the znodes (id: {facts.differences_id}). Restart no broker."
             f" {next_steps.IF_WRITES_ARE_REJECTED}. To keep a value that is only in ZooKeeper, set it through the Admin"
-            f" API. Then restart the active controller. {next_steps.BEFORE_FAILOVER}{not_compared}"
+            f" API{repairs}. A controller failover removes any difference that is left."
+            f" {next_steps.FAILOVER}{not_compared}"
         )
     return _done(f"controller {controller_id} writes to ZooKeeper, {facts.unwritten} records behind{not_compared}")
 
@@ -684,7 +741,22 @@ def _znodes(paths: Sequence[str]) -> str:
     return one_line(some(paths))
 
 
+def _in_one_line(findings: Sequence[Finding]) -> list[str]:
+    texts = [f"{each.subject} {each.problem}. Repair: {each.remedy} (id: {each.id})" for each in findings]
+    return some_lines(texts, NAMED_MAX)
+
+
 def _kraft_brokers(facts: StatusFacts) -> _Result:
+    modes = _modes_of_brokers(facts)
+    if not (found := blockers(facts.hazards)):
+        return modes
+    reasons = _in_one_line(found)
+    if modes.state is StageState.BLOCKED:
+        reasons.append(modes.detail)
+    return _blocked(f"restart no broker in KRaft mode yet: {'; '.join(reasons)}")
+
+
+def _modes_of_brokers(facts: StatusFacts) -> _Result:
     image = facts.image
     zk, kraft = broker_ids(image, zk=True), broker_ids(image, zk=False)
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:

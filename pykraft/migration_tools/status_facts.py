@@ -28,6 +28,8 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.findings import Acceptances, Finding
+from pykraft.migration_tools.hazards import replay_hazards, stuck_replicas, unstorable_metadata
 from pykraft.migration_tools.idle_writes import IDLE_WRITES_SINCE, RECORDS_IN_FLIGHT_MAX
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.live_comparison import BusyZnodes, NoAuthTolerantClient
@@ -39,6 +41,7 @@ from pykraft.migration_tools.status import (
     broker_ids,
     contradicts,
     has_claimed_zookeeper,
+    has_taken_over,
     has_wrong_zookeeper,
     identifying_offsets,
     is_ahead_of_log,
@@ -48,6 +51,7 @@ from pykraft.migration_tools.status import (
 )
 from pykraft.migration_tools.zk_comparison import Compare, UnknownSecrets, missing_operations
 from pykraft.migration_tools.zk_survey import ReadStored, stored_metadata, zookeeper_facts
+from pykraft.migration_tools.znode_differences import harms_only_a_rollback, manual_repairs, missing_id, unaccepted
 from pykraft.server.migration.jobs import check_copy
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import RequestFailedError
@@ -72,21 +76,26 @@ async def status_facts(
     with_history: bool = False,
     read_stored: ReadStored = stored_metadata,
     on_watch: Callable[[str], None] | None = None,
+    acceptances: Acceptances | None = None,
+    awaits_sync: bool = True,
 ) -> StatusFacts:
     """Read the state of the quorum from `log`, and the state of ZooKeeper if there is a `port`.
 
     `expected` and `lag_max` are copied to the result. `with_history` also searches the records before the newest
-    snapshot for formatted directories. Raises NodeRequestError, ZnodeError, ZooKeeperError.
+    snapshot for formatted directories. Without `awaits_sync`, a controller that may be in its sync counts as writing.
+    Raises NodeRequestError, ZnodeError, ZooKeeperError.
 
     Stalled dual write is detected only after the same `log` has observed /migration for STANDSTILL_S, because the
     znode's modification time is from another clock than the log's. Passing `on_watch`, which receives progress
     messages, enables the slow checks: watching a /migration that should move, and comparing all znodes if `lag_max` is
     0.
     """
+    accepted = acceptances or Acceptances()
 
     async def read() -> StatusFacts:
         facts = await _read_once(log, port, read_stored, with_history=with_history)
-        return replace(facts, expected=expected, lag_max=lag_max)
+        facts = await _with_idle_writes(facts, log, awaits_sync=awaits_sync)
+        return replace(facts, expected=expected, lag_max=lag_max, accepts=accepted.accepts)
 
     async def read_and_confirm() -> StatusFacts:
         facts = await read()
@@ -105,8 +114,8 @@ async def status_facts(
         return _with_differences(await read(), log, differences)
 
     def is_decided(now: StatusFacts) -> bool:
-        has_moved = _stored_offset(now) != stored_offset
-        should_move = now.is_lag_confirmed or now.is_idle_write_due
+        has_moved = _stored_offset(now) != stored_offset and not now.may_be_syncing
+        should_move = now.is_lag_confirmed or (now.is_idle_write_due and not now.have_idle_writes_stopped)
         return has_moved or not should_move or not is_dual_write_working(now)
 
     facts = await read_and_confirm()
@@ -120,11 +129,51 @@ async def status_facts(
         sign = "ZooKeeper lacks a change" if facts.is_lag_confirmed else "/migration is behind the log"
         on_watch(f"{sign}: watching for up to {STANDSTILL_S:g} s whether dual write goes on")
         facts = await async_poll(read_and_confirm, math.inf, until=is_decided, interval_s=WATCH_INTERVAL_S)
-    if lag_max == 0 and _is_copied(facts) and is_dual_write_working(facts):
-        writes, closed = await _missing_writes(log, ReportingPort(port, on_watch), facts, only_unwritten=False)
-        differing = sorted({operation.ops[0].path for operation in writes})
-        return replace(facts, differing_znodes=differing, closed_znodes=closed)
+    if lag_max == 0 and has_taken_over(facts):
+        return await _with_all_znodes_compared(facts, log, ReportingPort(port, on_watch), accepted)
     return facts
+
+
+async def _with_all_znodes_compared(
+    facts: StatusFacts, log: LeadersLog, port: ZooKeeperPort, acceptances: Acceptances
+) -> StatusFacts:
+    writes, closed = await _missing_writes(log, port, facts, only_unwritten=False)
+    writes = unaccepted(writes, acceptances)
+    readable = NoAuthTolerantClient(port).port
+    return replace(
+        facts,
+        differing_znodes=sorted({operation.ops[0].path for operation in writes}),
+        closed_znodes=closed,
+        differences_id=missing_id(operation.subject for operation in writes),
+        znode_repairs=await manual_repairs(readable, facts.image, writes) if facts.has_kafkas_problems else (),
+    )
+
+
+async def with_hazards(
+    facts: StatusFacts,
+    log: LeadersLog,
+    acceptances: Acceptances,
+    *,
+    with_deletions: bool,
+    report: Callable[[str], None] = lambda notice: None,
+) -> StatusFacts:
+    """During dual write, return `facts` with the findings about the changes that Kafka's nodes get wrong.
+
+    `with_deletions` includes the checks that need all records since the copy. Raises NodeRequestError.
+    """
+    if not _is_copied(facts) or has_wrong_zookeeper(facts):
+        return facts
+    found: list[Finding] = []
+    if with_deletions:
+        if log.hides_deletions:
+            report("reading the metadata log since the copy, to find deleted topics and users")
+        image = await log.read_deletions()
+        found += replay_hazards(image, log.delta, log.metadata_level_max)
+        if facts.has_kafkas_problems:
+            found += stuck_replicas(image, log.delta)
+    if facts.has_kafkas_problems:
+        found += unstorable_metadata(facts.image)
+    return replace(facts, hazards=acceptances.apply(found))
 
 
 def _is_copied(facts: StatusFacts) -> bool:
@@ -158,7 +207,7 @@ async def _missing_writes(
 
     async def read(compare: Compare) -> list[ZkOperation]:
         image = await log.image()
-        writes = [operation for operation in closed.left_out_of(compare(image)) if operation.ops]
+        writes = [each for each in closed.left_out_of(compare(image)) if each.ops and not harms_only_a_rollback(each)]
         return await busy.left_out_of(log.unwritten.lacking(writes, image) if only_unwritten else writes, image.offset)
 
     topics = log.unwritten.topics(facts.image) if only_unwritten and log.unwritten.has_only_topics else None
@@ -196,21 +245,30 @@ async def _has_stored(port: ZooKeeperPort, offset: int) -> bool:
     return stored is not None and state_from(stored).kraft_metadata_offset >= offset
 
 
-async def _is_idle_write_due(log: LeadersLog, facts: StatusFacts) -> bool:
-    """Return whether the controller should have advanced the offset in /migration, even in an idle cluster.
+async def _with_idle_writes(facts: StatusFacts, log: LeadersLog, *, awaits_sync: bool) -> StatusFacts:
+    """Add to `facts` whether the controller should have advanced the offset in /migration, even in an idle cluster."""
+    stored = None if facts.zookeeper is None else facts.zookeeper.migration
+    may_be_syncing = is_due = False
+    if stored is not None and _needs_idle_writes(facts, log):
+        offset = stored.kraft_metadata_offset
+        is_of_earlier_leader = stored.kraft_metadata_epoch != facts.leader_epoch
+        may_be_syncing = is_of_earlier_leader or await log.is_end_of_copy(offset, facts.image)
+        is_due = awaits_sync if may_be_syncing else facts.image.offset - offset > RECORDS_IN_FLIGHT_MAX
+    unmoved_s = log.offset_watch.observe(_stored_offset(facts) if is_due else None, trio.current_time())
+    has_stopped = unmoved_s is not None and unmoved_s >= STANDSTILL_S
+    return replace(facts, may_be_syncing=may_be_syncing, is_idle_write_due=is_due, have_idle_writes_stopped=has_stopped)
 
-    That requires /migration to trail the log, a controller known to update it after every record, and a remaining
-    ZooKeeper-mode broker. See the `idle_writes` module.
+
+def _needs_idle_writes(facts: StatusFacts, log: LeadersLog) -> bool:
+    """Whether a ZooKeeper-mode broker depends on a controller that is known to update /migration after every record.
+
+    See the `idle_writes` module.
     """
-    image, zookeeper = facts.image, facts.zookeeper
-    if zookeeper is None or (stored := zookeeper.migration) is None or not _is_copied(facts):
+    zookeeper = facts.zookeeper
+    if zookeeper is None or not _is_copied(facts) or has_wrong_zookeeper(facts):
         return False
-    if zookeeper.is_written_by_pykraft or zookeeper.has_pykraft_claim or log.metadata_level_max < IDLE_WRITES_SINCE:
-        return False
-    if image.offset - stored.kraft_metadata_offset <= RECORDS_IN_FLIGHT_MAX or not broker_ids(image, zk=True):
-        return False
-    has_own_offset = stored.kraft_metadata_epoch == facts.leader_epoch and not has_wrong_zookeeper(facts)
-    return has_own_offset and not await log.is_end_of_copy(stored.kraft_metadata_offset, image)
+    is_kafka = not (zookeeper.is_written_by_pykraft or zookeeper.has_pykraft_claim)
+    return is_kafka and log.metadata_level_max >= IDLE_WRITES_SINCE and bool(broker_ids(facts.image, zk=True))
 
 
 def _with_differences(facts: StatusFacts, log: LeadersLog, differences: int) -> StatusFacts:
@@ -280,7 +338,4 @@ async def _read_once(
         epoch_starts=log.epoch_starts,
         before_snapshot=before_snapshot,
     )
-    overdue_offset = _stored_offset(facts) if await _is_idle_write_due(log, facts) else None
-    if (unmoved_s := log.offset_watch.observe(overdue_offset, trio.current_time())) is not None:
-        facts = replace(facts, is_idle_write_due=True, have_idle_writes_stopped=unmoved_s >= STANDSTILL_S)
     return _with_differences(facts, log, log.unwritten.differences)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from pykraft.cli.cluster_common import zookeeper, zookeeper_option, zookeeper_security
+from pykraft.cli.cluster_common import accept_option, zookeeper, zookeeper_option, zookeeper_security
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
@@ -43,14 +43,7 @@ def add_preflight(parser: argparse.ArgumentParser) -> None:
         metavar="FILE",
         help="server.properties of the brokers and the controllers",
     )
-    parser.add_argument(
-        "--accept",
-        nargs="+",
-        default=[],
-        action="extend",
-        metavar="ID",
-        help="ids of findings that you have judged harmless, as in the `accept` list of a plan",
-    )
+    accept_option(parser)
     json_option(parser)
     parser.set_defaults(func=in_trio(_preflight))
 

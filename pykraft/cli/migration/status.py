@@ -13,8 +13,16 @@ import msgspec
 import trio
 
 from pykraft.cli.argument_types import seconds
-from pykraft.cli.cluster_common import check_security_files, image_options, node_ids, zookeeper, zookeeper_option
+from pykraft.cli.cluster_common import (
+    accept_option,
+    check_security_files,
+    image_options,
+    node_ids,
+    zookeeper,
+    zookeeper_option,
+)
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, alias, client_security, in_trio, json_option, say
+from pykraft.migration_tools.findings import Acceptances, Severity, shortened
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
@@ -26,7 +34,7 @@ from pykraft.migration_tools.status import (
     stages,
     verdict,
 )
-from pykraft.migration_tools.status_facts import status_facts, with_copy_checked
+from pykraft.migration_tools.status_facts import status_facts, with_copy_checked, with_hazards
 from pykraft.migration_tools.tasks import background_tasks, keep_open
 from pykraft.migration_tools.waiting import WaitResult, wait_for_stage
 from pykraft.zookeeper.port import ZooKeeperPort
@@ -56,8 +64,10 @@ def _add_shared(parser: argparse.ArgumentParser) -> None:
         metavar="RECORDS",
         help="report dual-write as blocked if ZooKeeper lags the metadata log by more records. Any lag blocks it"
         f" once nothing was written for {STANDSTILL_S:g} s. With 0, all znodes are also compared with the log, which"
-        " finds a write that the controller has dropped (default: %(default)s)",
+        " finds a write that the controller has dropped, and the log is searched for deleted topics and users that make"
+        " a restart of Kafka's nodes harmful (default: %(default)s)",
     )
+    accept_option(parser)
     json_option(parser)
 
 
@@ -99,7 +109,7 @@ def add_wait(parser: argparse.ArgumentParser) -> None:
 async def _status(options: argparse.Namespace) -> int:
     async with _reader(options) as read:
         facts = await read(say)
-    found = stages(facts, IF_UNKNOWN)
+        found = stages(facts, IF_UNKNOWN)
     if options.json:
         print(_json(facts))
     else:
@@ -107,6 +117,8 @@ async def _status(options: argparse.Namespace) -> int:
             print(f"{stage.stage:<14} {stage.state.upper():<8} {stage.detail}")
             for step in stage.steps:
                 print(f"{'':<24}{step}")
+        for text in shortened(each for each in facts.hazards if each.severity is Severity.WARNING):
+            print(text)
         print(verdict(found))
     return {"blocked": CHECK_FAILED, "unknown": CANNOT_RUN}.get(verdict(found), DONE)
 
@@ -142,6 +154,8 @@ async def _wait_with(options: argparse.Namespace, read_facts: ReadFacts) -> int:
             say(f"Not checked within {options.timeout:g} s: whether dual write stands still")
         else:
             facts = watched
+    for text in shortened(each for each in facts.hazards if each.severity is not Severity.ACCEPTED):
+        say(text)
     print(_json(facts) if options.json else f"{options.until}: {detail}")
     return DONE
 
@@ -150,20 +164,27 @@ async def _wait_with(options: argparse.Namespace, read_facts: ReadFacts) -> int:
 async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
     """Yield a function that reads the migration's status.
 
-    It reuses one ZooKeeper session, since each new session may first try a server that does not respond.
+    It reuses one ZooKeeper session, since each new session may first try a server that does not respond. At the
+    end it warns of each accepted id that has matched nothing.
     """
     log = LeadersLog(options.bootstrap_controller, client_security(options))
     port: ZooKeeperPort | None = None
+    acceptances = Acceptances(options.accept)
 
     async def read(on_watch: Callable[[str], None] | None) -> StatusFacts:
         nonlocal port
         if port is None and options.zookeeper is not None:
             port = await nursery.start(keep_open, zookeeper(options))
-        facts = await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag, on_watch=on_watch)
+        facts = await status_facts(
+            log, port, expected=options.broker_list, lag_max=options.max_lag, on_watch=on_watch, acceptances=acceptances
+        )
+        facts = await with_hazards(facts, log, acceptances, with_deletions=options.max_lag == 0, report=say)
         return facts if port is None else await with_copy_checked(facts, port)
 
     async with background_tasks() as nursery:
         yield read
+    for finding in acceptances.unmatched():
+        say(str(finding))
 
 
 def _json(facts: StatusFacts) -> str:
@@ -182,6 +203,7 @@ def _json(facts: StatusFacts) -> str:
             "dual_write_lag": None if stored is None else facts.unwritten,
             "metrics": metrics(facts),
             "stages": msgspec.to_builtins(found),
+            "findings": msgspec.to_builtins(facts.hazards),
         },
         indent=1,
     )

@@ -228,13 +228,9 @@ class _Observer:
             )
 
     async def _topic_configs(self, node: NodeClient, names: Sequence[str]) -> None:
-        configs = self._found.facts[Aspect.TOPIC_CONFIG] = {}
-        defaults = self._found.facts[Aspect.TOPIC_DEFAULT] = {}
-        for batch in _batches(names):
-            request = DescribeConfigsRequestData([DescribeConfigsResource(ResourceType.TOPIC, n, None) for n in batch])
-            for result in (await node.ask(request, DescribeConfigsResponseData)).results:
-                if not result.error_code:
-                    configs[result.resource_name] = observed.topic_config(result.configs, defaults)
+        defaults: Facts = {}
+        configs = await topic_overrides(node, names, defaults)
+        self._found.facts |= {Aspect.TOPIC_CONFIG: configs, Aspect.TOPIC_DEFAULT: defaults}
         if others := [name for name in names if name not in configs]:
             self._found.gaps[Aspect.TOPIC_CONFIG] = f"DescribeConfigs is rejected for {some(others)}"
 
@@ -353,6 +349,20 @@ class _Observer:
             result = await _node_config(node, quorum.leader_id)
         if self._is_granted("DescribeConfigs of the controller", result.error_code, Aspect.CONTROLLER_CONFIG):
             self._found.facts[Aspect.CONTROLLER_CONFIG] = {"": observed.node_config(result.configs)}
+
+
+async def topic_overrides(node: NodeClient, names: Sequence[str], defaults: Facts) -> Facts:
+    """Return the configs that each topic overrides at a broker, and add the values of other configs to `defaults`.
+
+    A topic that the broker does not describe is omitted. Raises NodeRequestError.
+    """
+    configs = {}
+    for batch in _batches(names):
+        request = DescribeConfigsRequestData([DescribeConfigsResource(ResourceType.TOPIC, n, None) for n in batch])
+        for result in (await node.ask(request, DescribeConfigsResponseData)).results:
+            if not result.error_code:
+                configs[result.resource_name] = observed.topic_config(result.configs, defaults)
+    return configs
 
 
 async def _node_config(node: NodeClient, node_id: int) -> DescribeConfigsResult:

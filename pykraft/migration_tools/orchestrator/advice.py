@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pykraft.migration_tools.links import Link
-from pykraft.migration_tools.orchestrator.following_gates import lag_problems
+from pykraft.migration_tools.orchestrator.following_gates import idle_problems, lag_problems
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait, listed
@@ -14,6 +14,8 @@ from pykraft.migration_tools.status import StageName, StageState, has_claimed_zo
 
 def advice(state: ClusterState) -> tuple[Reason, ...]:
     """Return the likely causes of a long wait in this cluster state, with advice for the operator."""
+    if any(reason.kind is Wait.SYNCING for reason in idle_problems(state)):
+        return ()
     suspect = next(_suspect_links(state), None)
     links = [] if suspect is None else [Wait.LINK(sign=suspect[1], check=suspect[0].advice)]
     return (*links, *lag_problems(state), *_isr_advice(state))

@@ -1,4 +1,4 @@
-"""Queries what a broker knows about partitions, with requests that change nothing and need only Describe on topics."""
+"""Queries what a broker knows about partitions and topic configs, with requests that change nothing."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from pykraft.client.quorum import NodeClient, NodeRequestError
+from pykraft.migration_tools.behaviour import observer
 from pykraft.migration_tools.behaviour.listener import Listener, connected_to_listener
+from pykraft.migration_tools.behaviour.observation import Facts
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import list_offsets_request as offsets
@@ -81,6 +83,15 @@ class ListeningBrokers:
 
     async def end_offsets(self, broker_id: int, leader_epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         return await self._query(broker_id, partial(_end_offsets, leader_epochs), bool)
+
+    async def topic_overrides(self, broker_id: int, topics: Sequence[str]) -> Facts:
+        """Return the configs that each topic overrides at a broker, without the topics that it does not describe."""
+
+        async def describe(node: NodeClient) -> Facts:
+            node.extend_deadline(observer.TIMEOUT_S)
+            return await observer.topic_overrides(node, topics, {})
+
+        return await self._query(broker_id, describe, lambda found: len(found) == len(topics))
 
     async def controller_ids(self, broker_id: int) -> set[int]:
         """Send Metadata requests to a broker, and return the distinct controller ids that it reports, at most two.

@@ -23,11 +23,11 @@ from pykraft.migration_tools.controller_certificates import presented_certificat
 from pykraft.migration_tools.findings import Acceptances
 from pykraft.migration_tools.live_comparison import BusyZnodes
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
-from pykraft.migration_tools.orchestrator.gates import missing_id
 from pykraft.migration_tools.preflight_properties import other_version
 from pykraft.migration_tools.setting_readers import IBP, SECRET
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S
 from pykraft.migration_tools.zk_comparison import Compare, missing_operations, overwritten_values
+from pykraft.migration_tools.znode_differences import harms_only_a_rollback, unaccepted
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import open_stream
 from pykraft.zookeeper.port import Create, SetData, ZooKeeperPort
@@ -50,16 +50,16 @@ async def missing_writes(
     """Compare ZooKeeper with the metadata log. Return (differences, warnings about skipped comparisons).
 
     Differences that the operator has accepted are omitted. With `forward` (not a rollback), so are constantly changing
-    znodes, and ACLs that ZooKeeper cannot store, which KRaft-mode brokers read from the log.
+    znodes, and the ACLs and quotas that dual write cannot mirror, which KRaft-mode brokers read from the log.
     """
     busy = BusyZnodes(port)
 
     async def read(compare: Compare) -> list[ZkOperation]:
         found = compare(image := await read_image())
         if forward:
-            found = [each for each in found if each.type is not ZkOperationType.LOG_ONLY_ACL]
+            found = [each for each in found if not harms_only_a_rollback(each)]
             found = await busy.left_out_of(found, image.offset)
-        return found if acceptances is None else _unaccepted(found, acceptances)
+        return found if acceptances is None else unaccepted(found, acceptances)
 
     passwords = password_encoder(controller.known.get(SECRET, ""), controller.known) or PlainPasswords()
     missing = await missing_operations(port, read, passwords, MISSING_SETTLE_S if settle_s is None else settle_s)
@@ -95,12 +95,6 @@ def _shortened(value: str | None) -> str:
     if value is None:
         return "nothing"
     return value if len(value) <= VALUE_CHARACTERS_MAX else f"{value[:VALUE_CHARACTERS_MAX]}…"
-
-
-def _unaccepted(found: list[ZkOperation], acceptances: Acceptances) -> list[ZkOperation]:
-    left = [each for each in found if not acceptances.accepts(missing_id([each.subject]))]
-    ids = (missing_id(each.subject for each in group) for group in (found, left))
-    return [] if left and any(map(acceptances.accepts, ids)) else left
 
 
 def version_mismatch(image: MetadataImage | None, brokers: Iterable[KafkaConfig]) -> list[str]:

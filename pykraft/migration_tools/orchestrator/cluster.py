@@ -19,6 +19,7 @@ from pykraft.errors import PykraftError
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.behaviour.observer import Logins
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
 from pykraft.migration_tools.leaders_log import LeadersLog
@@ -26,6 +27,7 @@ from pykraft.migration_tools.orchestrator import checks, partitions, shared_host
 from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
 from pykraft.migration_tools.orchestrator.broker_views import ListeningBrokers
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
+from pykraft.migration_tools.orchestrator.config_check import ConfigCheck
 from pykraft.migration_tools.orchestrator.failover import brokers_not_following
 from pykraft.migration_tools.orchestrator.following_check import FollowingCheck
 from pykraft.migration_tools.orchestrator.last_change import is_log_unread, with_last_change
@@ -56,9 +58,10 @@ from pykraft.migration_tools.orchestrator.steps import (
     next_step,
 )
 from pykraft.migration_tools.preflight import check_zookeeper
-from pykraft.migration_tools.status import StatusFacts
-from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts
+from pykraft.migration_tools.status import StatusFacts, has_taken_over
+from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts, with_hazards
 from pykraft.migration_tools.tasks import background_tasks, keep_open
+from pykraft.migration_tools.znode_differences import manual_repairs
 from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.zookeeper.acls import ZkAcls
@@ -81,6 +84,8 @@ class PlannedCluster:
     """
 
     _nursery: trio.Nursery
+    checks_hazards = True
+    """Whether the migration waits for a controller's sync, and looks for the changes that Kafka's nodes get wrong."""
 
     def __init__(
         self, plan: Plan, directory: Path, connect: Connect | None = None, *, execute: Execute | None = None
@@ -112,6 +117,7 @@ class PlannedCluster:
             self._broker_login = _from_file(plan, directory, "broker_command_config", ClientSecurity.of_client)
         self.behaviour = BehaviourCheck(Logins(self._broker_login, self.security), self.acceptances)
         self.following: FollowingCheck | None = FollowingCheck(partial(ListeningBrokers, self._broker_login))
+        self.config_check: ConfigCheck | None = ConfigCheck()
         self.read_stored: survey.ReadStored = survey.stored_metadata
         self.read_partitions: ReadPartitions = partitions.partitions_in_zookeeper
         """The function that reads all partitions from ZooKeeper.
@@ -229,9 +235,31 @@ class PlannedCluster:
         if self.following is not None:
             state = await self.following.added_to(state, port, self.partitions, self.controller, forward=forward)
         if forward:
-            return await self._compared(port, state, forward=True) if _restarts_further_broker(state) else state
+            if not _restarts_further_broker(state):
+                return await self._with_hazards(state)
+            state = await self._with_hazards(await self._compared(port, state, forward=True))
+            return await self._with_wrong_configs(port, state)
+        if state.missing:  # The advice is a failover, before which the hazards have to be repaired.
+            with suppress(NodeRequestError):
+                state = await self._with_hazards(state)
         behind = await self._brokers_behind(port, state)
         return msgspec.structs.replace(state, behind=behind, is_log_unread=is_log_unread(state, self.lock.state))
+
+    async def _with_hazards(self, state: ClusterState) -> ClusterState:
+        """Return `state` with the findings about the changes that Kafka's nodes get wrong. Raises NodeRequestError."""
+        if state.status is None or self.log is None or not self.checks_hazards:
+            return state
+        found = (await with_hazards(state.status, self.log, self.acceptances, with_deletions=True)).hazards
+        return msgspec.structs.replace(state, hazards=[*map(_without_second_wait, found)])
+
+    async def _with_wrong_configs(self, port: ZooKeeperPort, state: ClusterState) -> ClusterState:
+        """Add to the hazards the topics whose configs differ from the log on a broker that is in KRaft mode."""
+        if self.config_check is None or self.log is None or not self.checks_hazards:
+            return state
+        listeners = await advertised_listeners(port, state, {node.node_id: node.mode for node in state.nodes})
+        brokers = ListeningBrokers(self._broker_login, listeners)
+        found = await self.config_check.findings(self.log.image, brokers.topic_overrides)
+        return msgspec.structs.replace(state, hazards=[*self.acceptances.apply(found), *state.hazards])
 
     async def _brokers_behind(self, port: ZooKeeperPort, state: ClusterState) -> list[int]:
         """During a rollback, return the brokers that do not yet follow the new ZooKeeper-mode controller.
@@ -277,6 +305,7 @@ class PlannedCluster:
                 with_history=not forward,
                 read_stored=self.read_stored,
                 on_watch=(lambda notice: None) if forward else None,  # The runner reports a poll that takes long.
+                awaits_sync=forward and self.checks_hazards,
             )
             zookeeper = status.zookeeper
         except NodeRequestError as error:
@@ -332,8 +361,12 @@ class PlannedCluster:
         missing, unchecked = await checks.missing_writes(
             port, self.log.image, self.controller, None, self.acceptances, forward=forward
         )
+        status, repairs = state.status, list[str]()
+        if status is not None and status.has_kafkas_problems and has_taken_over(status):
+            repairs = await manual_repairs(port, status.image, missing)
         return msgspec.structs.replace(
             state,
+            znode_repairs=repairs,
             missing=list(dict.fromkeys(operation.subject for operation in missing)),
             missing_values=await checks.both_values(port, missing),
             warnings=[*state.warnings, *unchecked],
@@ -470,6 +503,12 @@ class PlannedCluster:
         ids |= {node_id for node_id, settings in self.settings.items() if settings.is_due and not nodes}
         ids |= {node_id for node_id, node in self.nodes.items() if node.changing is not None}
         return [str(node) for node_id, node in self.nodes.items() if node_id in ids or node_id == self.changed]
+
+
+def _without_second_wait(finding: Finding) -> Finding:
+    """Turn the blocker about a replica outside the ISR into a warning, since the health checks wait for the ISR."""
+    is_about_isr = finding.code is Code.RECREATED_TOPIC and finding.severity is Severity.BLOCKER
+    return msgspec.structs.replace(finding, severity=Severity.WARNING) if is_about_isr else finding
 
 
 def _restarts_further_broker(state: ClusterState) -> bool:

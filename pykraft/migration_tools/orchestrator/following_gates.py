@@ -8,11 +8,12 @@ from typing import Final
 from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
+from pykraft.migration_tools.next_steps import repair_by_hand
 from pykraft.migration_tools.orchestrator.following import FENCED
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait, listed
-from pykraft.migration_tools.status import has_claimed_zookeeper
+from pykraft.migration_tools.status import has_claimed_zookeeper, stopped_id, sync_stoppers
 
 IDLE_RECORDS_MAX: Final = 60
 """The number of records by which /migration may trail the log without a warning: 30 seconds of NoOpRecords.
@@ -88,11 +89,15 @@ def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[
 
 
 def idle_problems(state: ClusterState) -> Iterator[Reason]:
-    """Yield a reason to wait if the controller has stopped its periodic updates of the /migration znode."""
-    if state.status is not None and state.status.have_idle_writes_stopped:
-        id_ = finding_id(Code.DUAL_WRITE_STOPPED, str(state.status.leader_id))
-        if not state.accepts(id_):
-            yield Wait.DUAL_WRITE_STOPPED(controller=state.status.leader_id, id_=id_)
+    """Yield a reason to wait if the controller has stopped, or not yet begun, its periodic updates of /migration."""
+    status = state.status
+    if status is None or not status.have_idle_writes_stopped or state.accepts(id_ := stopped_id(status)):
+        return
+    if status.may_be_syncing:
+        repairs = sync_stoppers(state.hazards) + repair_by_hand(state.znode_repairs)
+        yield Wait.SYNCING(controller=status.leader_id, repairs=repairs, id_=id_)
+    else:
+        yield Wait.DUAL_WRITE_STOPPED(controller=status.leader_id, id_=id_)
 
 
 def idle_warnings(state: ClusterState, node: NodeState) -> Iterator[str]:

@@ -5,18 +5,20 @@ Every stop of a running node passes `stop_problems`, whether it is a first try, 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
-from pykraft.migration_tools.findings import finding_id
+from pykraft.migration_tools.findings import blockers, finding_id, shortened
+from pykraft.migration_tools.next_steps import repair_by_hand
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.partitions import acceptance_id, under_replicated_id
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_down, not_registered
 from pykraft.migration_tools.orchestrator.waits import ROLLBACK_OF_OLDER_LOG, Reason, Wait
 from pykraft.migration_tools.status import StageName, has_older_log, is_of_other_cluster, stages
+from pykraft.migration_tools.znode_differences import missing_id
 
 SMALL_QUORUM_MAX: Final = 2
 """A quorum of at most this many controllers has no majority while one of them restarts."""
@@ -82,7 +84,14 @@ def missing_problems(state: ClusterState, *, forward: bool = False) -> tuple[Rea
     values = "".join(f"\n    {one_line(line)}" for line in state.missing_values)
     if_older = "" if forward else ROLLBACK_OF_OLDER_LOG
     return (
-        Wait.ZOOKEEPER_LACKS(count=len(state.missing), subjects=subjects, values=values, if_older=if_older, id_=id_),
+        Wait.ZOOKEEPER_LACKS(
+            count=len(state.missing),
+            subjects=subjects,
+            values=values,
+            if_older=if_older,
+            repairs=repair_by_hand(state.znode_repairs),
+            id_=id_,
+        ),
     )
 
 
@@ -99,9 +108,9 @@ def wrong_log_problems(state: ClusterState) -> tuple[Reason, ...]:
     return (Wait.WRONG_LOG(stage=name, state=stage.state, detail=stage.detail),)
 
 
-def missing_id(subjects: Iterable[str]) -> str:
-    """Return the id to put in the plan's `accept` list to ignore missing ZooKeeper writes for `subjects`."""
-    return finding_id(Code.ZOOKEEPER_LACKS, *subjects)
+def hazard_problems(state: ClusterState) -> tuple[Reason, ...]:
+    """Return the reasons why no further broker may start in KRaft mode: it would get wrong configs or credentials."""
+    return tuple(Wait.FINDING(finding=text) for text in shortened(blockers(state.hazards)))
 
 
 def _failover_problems(state: ClusterState) -> Iterator[Reason]:

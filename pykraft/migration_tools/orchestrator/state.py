@@ -8,6 +8,7 @@ from math import inf
 import msgspec
 
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration_tools.findings import Finding
 from pykraft.migration_tools.orchestrator.following import Following
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.partitions import Partition
@@ -58,7 +59,9 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     - `displaced` are the partitions whose leadership the last restarted broker has not regained yet.
     - `behind` are the brokers that do not yet follow the ZooKeeper-mode controller after a rollback.
     - `missing` names what ZooKeeper lacks during dual write. `missing_values` shows the first of these as ZooKeeper and
-      the log have them.
+      the log have them, and `znode_repairs` says which znodes have to be repaired by hand.
+    - `hazards` are the findings about changes that Kafka's nodes get wrong. A blocker among them prevents only the
+      start of a broker in KRaft mode.
     - `blockers` prevent every change, and `warnings` do not.
     - `reversible_until` is the earliest time for finalizing, as text, and `reversible_s` the time left.
     - `without_backup` are the brokers whose ZooKeeper-mode settings are not known.
@@ -86,6 +89,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     isr_leaders: Collection[int] = ()
     needed_brokers: Collection[int] = ()
     missing_values: Sequence[str] = ()
+    znode_repairs: Sequence[str] = ()
+    hazards: Sequence[Finding] = ()
     closed_addresses: Sequence[str] = ()
     is_log_unread: bool = False
     following: Following = msgspec.field(default_factory=Following)

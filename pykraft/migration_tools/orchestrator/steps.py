@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from pykraft.migration_tools.codes import Code
-from pykraft.migration_tools.findings import finding_id
+from pykraft.migration_tools.findings import Severity, finding_id, shortened
 from pykraft.migration_tools.orchestrator import membership
 from pykraft.migration_tools.orchestrator.advice import advice
 from pykraft.migration_tools.orchestrator.following_gates import (
@@ -25,6 +25,7 @@ from pykraft.migration_tools.orchestrator.following_gates import (
 )
 from pykraft.migration_tools.orchestrator.gates import (
     SMALL_QUORUM_MAX,
+    hazard_problems,
     health_problems,
     missing_problems,
     spare_replica_problems,
@@ -173,6 +174,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
             " topic is created during that time. A quorum of 3 avoids this"
         )
     step = next_step(state, phases)
+    found += _hazard_warnings(state, step)
     stops_a_node = step.action is Action.CHANGE and step.node is not None and step.node.runs
     if stops_a_node or (step.action is Action.DONE and FORWARD[1] in phases):
         found += unchecked_warnings(state, step.node)
@@ -180,6 +182,14 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     if stops_a_node and step.node is not None and step.mode is Mode.KRAFT and not has_kraft_broker:
         found += idle_warnings(state, step.node)
     return [*found, *membership.rollback_warnings(state)] if phases is ROLLBACK else found
+
+
+def _hazard_warnings(state: ClusterState, step: Step) -> list[str]:
+    """Return the unaccepted hazards as warnings, except for the blockers that `step` has among its reasons."""
+    is_blocked_by_them = not set(step.reasons).isdisjoint(hazard_problems(state))
+    shown = [Severity.WARNING] if is_blocked_by_them else [Severity.BLOCKER, Severity.WARNING]
+    hazards = (each for severity in shown for each in state.hazards if each.severity is severity)
+    return shortened(msgspec.structs.replace(each, severity=Severity.WARNING) for each in hazards)
 
 
 def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
@@ -271,6 +281,8 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
         reasons = reasons or spare_replica_problems(state, brokers)
     if phases is ROLLBACK and not (node.is_due or node.is_starting):
         reasons += missing_problems(state)
+    if phase is FORWARD[2]:
+        reasons += hazard_problems(state)
     reasons += tuple(Wait.FINDING(finding=each) for each in state.blockers)
     return Step(Action.WAIT, phase.name, reasons=reasons) if reasons else change
 
@@ -290,10 +302,15 @@ def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Ph
 
 
 def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
-    """Return the step that resumes an unfinished change: at once if the node is down, else after the usual checks."""
+    """Return the step that resumes an unfinished change: at once if the node is down, else after the usual checks.
+
+    Not even a broker that is down starts in KRaft mode while it would get wrong configs or credentials.
+    """
     no_effect = None if node.is_due else without_effect(state, node)
+    if phase is FORWARD[2] and (reasons := hazard_problems(state)):
+        step = Step(Action.WAIT, phase.name, reasons=reasons)
     # A new controller would be formatted again, so it has to wait while there are blockers.
-    if is_down(state, node) and not (state.blockers and not node.is_due and is_new(state, node)):
+    elif is_down(state, node) and not (state.blockers and not node.is_due and is_new(state, node)):
         step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=is_new(state, node))
     elif reasons := _earlier_stages(state, phase, node):
         step = Step(Action.WAIT, phase.name, reasons=reasons)
@@ -417,5 +434,9 @@ def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
         if stage.stage in wanted and stage.state is not StageState.DONE
     ]
     if StageName.DUAL_WRITE in phase.done:
-        reasons += [*missing_problems(state, forward=True), *idle_problems(state), *lag_problems(state)]
+        idle = [*idle_problems(state)]
+        if any(reason.kind is Wait.SYNCING for reason in idle):
+            reasons += idle  # The sync explains differences and lags, whose advice is a failover.
+        else:
+            reasons += [*missing_problems(state, forward=True), *idle, *lag_problems(state)]
     return tuple(reasons)

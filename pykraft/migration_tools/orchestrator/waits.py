@@ -13,6 +13,8 @@ from pykraft.migration_tools.next_steps import (
     AFTER_IDLE_STANDSTILL,
     BEFORE_BROKER_RESTART,
     BEFORE_FAILOVER,
+    DURING_SYNC,
+    FAILOVER,
     IF_WRITES_ARE_REJECTED,
 )
 
@@ -250,12 +252,17 @@ class Wait(Enum):
         f"to test dual write, {AFTER_IDLE_STANDSTILL}",
         code=Code.DUAL_WRITE_STOPPED,
     )
+    SYNCING = _Row(
+        "controller {controller} has not moved /migration since it took over, so it may still be in its sync",
+        f"{DURING_SYNC}{{repairs}}",
+        code=Code.DUAL_WRITE_STOPPED,
+    )
     ZOOKEEPER_LACKS = _Row(
         "ZooKeeper lacks {count} changes from the metadata log, which a rollback would lose, or another program has"
         " written these znodes, or a broker cannot read them: {subjects}{values}",
         "to keep a value that is in ZooKeeper, first repeat that change through the Admin API. Set missing SCRAM"
-        " credentials again in the same way. For what is left, restart the active controller, whose successor writes"
-        f" the log's values{{if_older}}. {IF_WRITES_ARE_REJECTED}. {BEFORE_FAILOVER}",
+        f" credentials again in the same way. {IF_WRITES_ARE_REJECTED}{{repairs}}. For what is left, a newly elected"
+        f" controller writes the log's values{{if_older}}. {FAILOVER}",
         code=Code.ZOOKEEPER_LACKS,
     )
     LOG_UNREADABLE = _Row(
@@ -265,7 +272,7 @@ class Wait(Enum):
         code=Code.LOG_UNREADABLE,
     )
     FINDING = _Row("{finding}")
-    """A preflight check has found a blocker. The finding's text already includes its remedy and id."""
+    """A check has found a blocker. The finding's text already includes its remedy and id."""
     ERROR = _Row(
         "{error}",
         "the run tries again until its timeout: check that this host reaches the nodes, with the plan's logins",

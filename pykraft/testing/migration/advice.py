@@ -38,7 +38,7 @@ _REMEDIES: Final = {
     Wait.UNREPLICATED: "if unclean.leader.election.enable is on for these topics, turn it off",
     Wait.ZOOKEEPER_LACKS: (
         "let a controller run without holds and rules until zk_diff() is empty. To keep a value that the test has"
-        " written to ZooKeeper, repeat that change through the Admin API. For what is left, restart the active"
+        " written to ZooKeeper, repeat that change through the Admin API{repairs}. For what is left, restart the active"
         " controller, whose successor writes the log's values{if_older}"
     ),
     Wait.FINALIZING: 'complete it with advance("finalized")',

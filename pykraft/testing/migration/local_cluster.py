@@ -52,6 +52,7 @@ class LocalCluster(PlannedCluster):
         self._local_nodes = nodes
         if isinstance(nodes, SimulatedNodes):
             self.following = nodes.replication.following_check()
+            self.config_check = None
 
     async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
         return [], []
@@ -65,6 +66,8 @@ class LocalCluster(PlannedCluster):
 
 class FixtureCluster(LocalCluster):
     """A test's cluster, whose migration is not blocked by the faults that the test injects on purpose."""
+
+    checks_hazards = False
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
         faults = InjectedFaults(self._local_nodes.groups[Kind.CONTROLLER])

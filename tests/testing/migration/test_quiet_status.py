@@ -2,7 +2,6 @@
 
 import json
 import socket
-from contextlib import ExitStack, asynccontextmanager
 from itertools import count
 
 import pytest
@@ -12,7 +11,7 @@ from pykraft import testing
 from pykraft.cli.main import main
 from pykraft.client import leader_proof, live_log
 from pykraft.migration.states import EMPTY
-from pykraft.migration_tools import leaders_log, status_facts, zk_survey
+from pykraft.migration_tools import leaders_log, status_facts
 from pykraft.migration_tools.idle_writes import is_written_by_pykraft
 from pykraft.migration_tools.orchestrator import checks, following_gates
 from pykraft.raft.requests import end_quorum_epoch
@@ -20,61 +19,12 @@ from pykraft.raft.voter_set import ReplicaKey
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.migration.procedures.hidden_faults import as_kafka_writes
 from tests.support.waiting import until
+from tests.testing.migration.dual_write import DEADLINE_S, SNAPSHOTS, drop_a_write, dry_run_of, idle_until_a_snapshot
 from tools.public_api.samples import send_request
 
 pytestmark = pytest.mark.integration
-SNAPSHOTS = {"metadata.log.max.snapshot.interval.ms": 1000}
 OFTEN_IDLE = {"metadata.max.idle.interval.ms": 20}
 UNPROVEN = "nothing shows that dual write works"
-DEADLINE_S = 60
-
-
-@pytest.fixture
-def migrated(monkeypatch):
-    """Yield a function that starts a simulated migration and advances it to a given stage.
-
-    pykraft's CLI commands then connect to the simulated ZooKeeper, whatever their --zookeeper argument is.
-    """
-    with ExitStack() as stack:
-
-        def start(stage, **options):
-            m = stack.enter_context(testing.kafka_migration(simulated=True, topics={"orders": 2}, **options))
-            m.advance(stage)
-
-            @asynccontextmanager
-            async def connect(*_, **__):
-                yield (port := m.zookeeper.connect())
-                port.close()
-
-            monkeypatch.setattr(zk_survey, "zookeeper", connect)
-            return m
-
-        yield start
-
-
-@pytest.fixture
-def status(capsys, monkeypatch):
-    monkeypatch.setattr(status_facts, "WRITE_IN_FLIGHT_S", 0.5)
-
-    def read(m, *options, address=None):
-        capsys.readouterr()
-        nodes = "--bootstrap-controller", address or m.controller.address, "--zookeeper", "zk"
-        main(["migration", "status", *nodes, "--json", *options])
-        printed = capsys.readouterr()
-        assert printed.out, printed.err
-        found = json.loads(printed.out)
-        return found | {each["stage"]: each for each in found["stages"]}
-
-    return read
-
-
-def idle_until_a_snapshot(m):
-    offset, (directory,) = m.controller.read(lambda image: image.offset), m.controllers.log_dirs
-
-    def has_snapshot():
-        return any(int(each.name[:20]) > offset + 2 for each in directory.glob("*/*.checkpoint"))
-
-    until(has_snapshot, "there is a later snapshot", deadline_s=DEADLINE_S)
 
 
 def stop_dual_write(m):
@@ -269,15 +219,6 @@ def test_status_detects_a_stalled_topic_write_even_if_user_znodes_are_unreadable
     closed.times = 0
 
 
-def drop_a_write(m):
-    """Make ZooKeeper reject a config write, then create a topic so that /migration advances past the lost change."""
-    rule = m.controller.on_zookeeper("set", "/config/topics/orders", error="NoAuth", times=1)
-    m.controller.alter_configs({"retention.ms": 777}, topic="orders")
-    rule.wait(timeout_s=DEADLINE_S)
-    m.controller.create_topic("later")
-    m.zookeeper.wait(lambda zk: "later" in zk.get_children("/brokers/topics"), DEADLINE_S)
-
-
 def wait_until_a_run_is_held_by(m, id_):
     def has_named_the_id():
         with pytest.raises(testing.WaitTimeoutError) as raised:
@@ -381,7 +322,7 @@ def test_status_does_not_report_an_idle_3_4_controller_as_blocked(migrated, stat
 
 
 @pytest.mark.parametrize("is_after_failover", [False, True])
-def test_status_does_not_report_a_controller_as_blocked_during_its_zookeeper_sync(
+def test_a_kafka_controller_in_its_sync_blocks_status_and_run_without_advice_of_a_failover(
     is_after_failover, migrated, status, monkeypatch
 ):
     m = migrated("dual-write", like_kafka=True, controller_settings=OFTEN_IDLE)
@@ -393,7 +334,12 @@ def test_status_does_not_report_a_controller_as_blocked_during_its_zookeeper_syn
         m.controller.migration.wait("DUAL_WRITE", DEADLINE_S)
     lose_the_response_to_an_idle_write(m, kraft_metadata_offset=offset, kraft_metadata_epoch=image.epoch)
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
-    assert status(m)["verdict"] == "on track"
+    for text in status(m)["dual-write"]["detail"], str(dry_run_of(m).waiting_for):
+        assert ("in its sync" in text, "dual-write-stopped:3000" in text, "restart the" in text) == (True, True, False)
+    assert status(m)["verdict"] == "blocked"
+    assert status(m, "--accept", "dual-write-stopped:3000")["verdict"] == "on track"
+    assert not dry_run_of(m, "back").waiting_for
+    m.advance("dual-write", timeout_s=DEADLINE_S)
 
 
 def test_commands_succeed_if_the_first_controller_address_never_responds(migrated, monkeypatch):

@@ -1,0 +1,80 @@
+"""Tests the comparison of a KRaft-mode broker's topic configs with the log, and which steps such a finding blocks."""
+
+import pytest
+
+from pykraft.client.quorum import NodeRequestError
+from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.findings import blocker
+from pykraft.migration_tools.orchestrator.config_check import ConfigCheck
+from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, next_step, warnings
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from tests.migration_tools.histories import History
+from tests.migration_tools.orchestrator.model_cluster import Cluster
+
+RATIO = "min.cleanable.dirty.ratio"
+RIGHT = {"orders": {RATIO: "0.5"}, "plain": {}}
+STALE = RIGHT | {"plain": {"retention.ms": "1"}}
+
+
+async def ids_for(check, *responses):
+    """Return the ids of the findings if broker 2 gives these responses, and then repeats the last one."""
+    history, left = History(), list(responses)
+    history.add(FeatureLevelRecord("metadata.version", 21))
+    history.add(RegisterBrokerRecord(broker_id=2, fenced=False))
+    for topic in RIGHT:
+        history.create(topic)
+    history.configure("orders", RATIO, "0.50")
+
+    async def read_image():
+        return history.image
+
+    async def read_overrides(broker_id, topics):
+        assert broker_id == 2
+        if (response := left.pop(0) if len(left) > 1 else left[0]) is None:
+            raise NodeRequestError("refused")
+        return {topic: response[topic] for topic in topics if topic in response}
+
+    return [each.id for each in await check.findings(read_image, read_overrides)]
+
+
+@pytest.mark.parametrize(
+    ("responses", "expected"),
+    [
+        ([RIGHT], []),
+        ([STALE, RIGHT], []),
+        ([STALE], ["wrong-config:plain"]),
+        ([RIGHT | {"orders": {}}], ["wrong-config:orders"]),
+        ([RIGHT | {"orders": {RATIO: "0.6"}}], ["wrong-config:orders"]),
+        ([{"plain": {}}], ["not-compared:topic-config:2"]),
+        ([None], ["not-compared:topic-config:2"]),
+    ],
+)
+async def test_a_config_is_reported_if_it_keeps_differing_in_meaning_or_cannot_be_read(
+    responses, expected, autojump_clock
+):
+    assert await ids_for(ConfigCheck(), *responses) == expected
+
+
+async def test_a_broker_is_queried_until_it_has_matched_the_log_once(autojump_clock):
+    check = ConfigCheck()
+    assert [len(await ids_for(check, each)) for each in (STALE, STALE, RIGHT, None)] == [1, 1, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("phases", "steps", "down", "action"),
+    [
+        (FORWARD, 6, None, Action.WAIT),
+        (FORWARD, 7, 0, Action.WAIT),
+        (FORWARD[:2], 6, None, Action.DONE),
+        (ROLLBACK, 7, None, Action.CHANGE),
+        (ROLLBACK, 7, 0, Action.CHANGE),
+    ],
+)
+def test_a_hazard_blocks_only_a_start_in_kraft_mode_and_is_otherwise_a_warning(phases, steps, down, action):
+    cluster = Cluster()
+    cluster.go(FORWARD, steps)
+    cluster.down = cluster.due = down
+    state = cluster.facts(hazards=[blocker(Code.WRONG_CONFIG, "orders", "differs", "repair it")])
+    assert next_step(state, phases).action is action
+    assert ("wrong-config:orders" in str(warnings(state, phases))) is (action is not Action.WAIT)

@@ -1,0 +1,108 @@
+"""Tests what `pykraft migration status`, `wait` and `run` say about changes in dual write that Kafka gets wrong."""
+
+from unittest import mock
+
+import pytest
+
+from pykraft.cli.main import main
+from pykraft.migration_tools import leaders_log
+from pykraft.migration_tools.orchestrator import checks
+from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
+from pykraft.server import snapshots
+from tests.support.waiting import until
+from tests.testing.migration.dual_write import DEADLINE_S, SNAPSHOTS, drop_a_write, dry_run_of, idle_until_a_snapshot
+from tools.public_api.samples import send_request
+
+pytestmark = pytest.mark.integration
+STRICT = "--max-lag", "0"
+ID = "replayed-log:topic:orders"
+
+
+def recreate(m):
+    m.controller.alter_configs({"retention.ms": 10_000}, topic="orders")
+    m.controller.delete_topic("orders")
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+    m.controller.create_topic("orders")
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+
+
+def nodes(m):
+    return "--bootstrap-controller", m.controller.address, "--zookeeper", "zk"
+
+
+def test_a_topic_recreated_before_a_snapshot_blocks_until_its_repair_and_run_reads_the_records_once(migrated, status):
+    m = migrated("dual-write", controller_settings=SNAPSHOTS)
+    recreate(m)
+    for _ in range(2):  # The file of a snapshot exists before the controller serves it.
+        idle_until_a_snapshot(m)
+    stage = status(m, *STRICT)["kraft-brokers"]
+    assert (stage["state"], ID in stage["detail"], "retention.ms" in stage["detail"]) == ("blocked", True, True)
+    assert status(m, *STRICT, "--accept", ID)["verdict"] == "on track"
+    modes_at_repair = []
+
+    def repair(line):
+        if "BLOCKER replayed-log: topic orders" in line and not modes_at_repair:
+            modes_at_repair.extend(broker.mode for broker in m.brokers)
+            for value in 604_800_000, None:
+                m.controller.alter_configs({"retention.ms": value}, topic="orders")
+
+    with mock.patch.object(leaders_log, "whole_history", wraps=leaders_log.whole_history) as read:
+        assert m._stages.run("kraft-brokers", repair, DEADLINE_S).reached
+    assert (modes_at_repair, read.call_count) == (["migration"] * 2, 1)
+
+
+def test_a_recreated_topic_holds_up_neither_the_advance_of_a_test_nor_a_rollback(migrated, capsys):
+    m = migrated("dual-write")
+    recreate(m)
+    assert main(["migration", "wait", "--until", "dual-write", *nodes(m), *STRICT, "--accept", "misspelled"]) == 0
+    printed = capsys.readouterr().err
+    assert (ID in printed, "unmatched-accept:misspelled" in printed) == (True, True)
+    m.advance("kraft-brokers", timeout_s=DEADLINE_S)
+    assert m._stages.run("back", print, DEADLINE_S).reached
+
+
+def test_deleted_records_give_a_warning_and_leave_the_verdict_on_track(migrated, status, monkeypatch):
+    monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 20)
+    m = migrated("dual-write", controller_settings=SNAPSHOTS | {"metadata.max.retention.bytes": 1})
+
+    def is_unchecked():
+        found = status(m, *STRICT)
+        assert found["verdict"] == "on track"
+        return [each["id"] for each in found["findings"]] == ["not-compared:replayed-log"]
+
+    until(is_unchecked, "the records of the copy are deleted", deadline_s=DEADLINE_S)
+
+
+def test_the_advice_of_a_failover_names_the_repair_first_in_the_status_and_in_a_rollback(migrated, status, monkeypatch):
+    monkeypatch.setattr(checks, "MISSING_SETTLE_S", 0.1)
+    m = migrated("dual-write", like_kafka=True)
+    m.controller.create_topic("gone", configs={"retention.ms": 5})
+    m.controller.delete_topic("gone")
+    drop_a_write(m)
+    found, rollback = status(m, *STRICT), dry_run_of(m, "back")
+    for text, warnings in (
+        (found["dual-write"]["detail"], found["findings"]),
+        (str(rollback.waiting_for), rollback.warnings),
+    ):
+        assert text.index("replayed-log") < text.index("restart the active controller")
+        assert ("zookeeper-lacks:topics/orders" in text, "deleted-topic:gone" in str(warnings)) == (True, True)
+    assert status(m, *STRICT, "--accept", "zookeeper-lacks:topics/orders")["verdict"] == "on track"
+
+
+def test_unwritten_producer_ids_block_only_if_a_rollback_would_use_one_twice(migrated, status):
+    m = migrated("dual-write", like_kafka=True)
+    request = AllocateProducerIdsRequestData(1, m.controller.read(lambda image: image.brokers[1].epoch))
+    send_request(m.controller.address, request, 0)
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+    for expected in "on track", "blocked":
+        rule = m.controller.on_zookeeper("set", "/latest_producer_id_block", error="NoAuth", times=1)
+        send_request(m.controller.address, request, 0)
+        rule.wait(timeout_s=DEADLINE_S)
+        assert status(m, *STRICT)["verdict"] == expected
+
+
+def test_zk_diff_without_the_secret_leaves_encrypted_values_out_and_says_so(migrated, capsys):
+    m = migrated("dual-write", password_encoder_secret="example")
+    m.controller.alter_configs({"listener.name.plaintext.ssl.key.password": "example"}, broker=1)
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+    assert (main(["zk", "diff", *nodes(m)]), "--properties" in capsys.readouterr().err) == (0, True)
