@@ -7,6 +7,7 @@ import pytest
 from tests.migration.procedures.generator import OTHER_CLUSTER_ID, config, draw_misleading_story
 from tests.migration.procedures.hidden_faults import HIDDEN_FAULTS
 from tests.migration.procedures.mistakes import FORGET, MIGRATE, RELEASE, START, STOP, short_story
+from tests.migration.procedures.risky_changes import RISKY_CHANGES
 from tests.migration.procedures.verdicts import judge
 from tests.support.profile import seeds
 
@@ -14,6 +15,11 @@ pytestmark = pytest.mark.integration
 
 OLDER_LOG = [*MIGRATE, ["back-up-disks"], START, ["create-topic", "recent"], ["restore-disks"], START]
 FINALIZE = ["start-controllers", False]
+ONLY_WARNINGS = {
+    "ipv6_quota": "escaped-address",
+    "acl_with_slash": "acl-with-slash",
+    "client_metrics": "client-metrics",
+}
 ALL_BUT_ONE = [["restart-broker", broker_id, "kraft"] for broker_id in (1, 2, 3)]
 
 
@@ -41,6 +47,25 @@ def test_migration_status_reports_each_operator_mistake_and_its_advice_unblocks_
 @pytest.mark.parametrize("fault", HIDDEN_FAULTS)
 def test_the_migration_status_matches_the_cluster_after_each_silent_dual_write_fault(fault):
     assert fault in judge(short_story(MIGRATE) | {"like_kafka": True, "hidden_faults": [fault]})
+
+
+@pytest.mark.parametrize("change", sorted(RISKY_CHANGES.keys() - {*ONLY_WARNINGS, "lost_producer_ids"}))
+def test_a_harmful_change_in_dual_write_blocks_until_the_printed_advice_is_followed(change):
+    assert "risky and blocked" in judge(short_story(MIGRATE) | {"like_kafka": True, "risky_changes": [change]})
+
+
+@pytest.mark.parametrize("like_kafka", [True, False])
+def test_metadata_that_kafka_cannot_mirror_does_not_block_and_warns_only_with_kafkas_problems(like_kafka):
+    seen = judge(short_story(MIGRATE) | {"like_kafka": like_kafka, "risky_changes": ONLY_WARNINGS})
+    assert "risky and on track" in seen
+    assert [code in seen for code in ONLY_WARNINGS.values()] == [like_kafka] * 3
+
+
+@pytest.mark.parametrize("seed", seeds(4, nightly=100))
+def test_the_printed_advice_leads_to_on_track_after_several_risky_changes_together(seed):
+    changes = Random(seed).sample(list(RISKY_CHANGES), 6)
+    story = short_story(MIGRATE) | {"like_kafka": True, "seed": seed, "risky_changes": changes}
+    assert "risky and blocked" in judge(story)
 
 
 @pytest.mark.parametrize("seed", seeds(22, nightly=200))

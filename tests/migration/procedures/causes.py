@@ -36,10 +36,11 @@ class Operator:
                 self.cluster.quorum.copy_disks("disks", "newest")
             self.has_restored |= step[0] == "restore-disks"
             self.has_erased |= step[0] == "erase-disks"
-        await self.cluster.take(*step)
+        outcome = await self.cluster.take(*step)
         if self.has_copy and "DUAL_WRITE" in self.cluster.quorum.states.values():
             self.has_restored = self.has_erased = self.is_rolled_back = False
         self.is_rolled_back |= not self.is_claimed
+        return outcome
 
     def znode(self, path):
         node = self.zookeeper.tree.nodes.get(path)

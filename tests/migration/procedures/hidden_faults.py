@@ -15,8 +15,8 @@ from pykraft.migration_tools import status_facts
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from tests.migration.procedures.generator import OTHER_CLUSTER_ID
+from tests.migration.procedures.printed_advice import STRICT, blocks
 
-STRICT = "--max-lag", "0"
 KAFKAS_KEYS = (
     "version",
     "kraft_metadata_offset",
@@ -32,13 +32,9 @@ def as_kafka_writes(fields):
     return json.dumps({key: fields[key] for key in KAFKAS_KEYS})
 
 
-def _blocks(status):
-    return [stage["detail"] for stage in status["stages"] if stage["state"] == "blocked"]
-
-
 async def _failover_repairs(operator, status):
     await operator.take("failover")
-    assert _blocks(await status(*STRICT)) == []
+    assert blocks(await status(*STRICT)) == []
 
 
 async def dropped_write(operator, status):
@@ -53,7 +49,7 @@ async def dropped_write(operator, status):
     await operator.take("delete-topic" if is_deletion else "create-topic", "rejected")
     await operator.take("create-topic", "accepted")
     is_lost = (operator.znode(path) is not None) == is_deletion
-    assert [path in detail for detail in _blocks(await status(*STRICT))] == [True] * is_lost
+    assert [path in detail for detail in blocks(await status(*STRICT))] == [True] * is_lost
     if is_lost:
         await _failover_repairs(operator, status)
     return is_lost
@@ -68,7 +64,7 @@ async def lost_response(operator, status):
     quorum = operator.cluster.quorum
     with mock.patch.object(status_facts, "STANDSTILL_S", 0):
         await quorum.idle(5)
-        assert _blocks(await status()) == []
+        assert blocks(await status()) == []
         position = {"kraft_metadata_offset": quorum.image.offset, "kraft_metadata_epoch": quorum.image.epoch}
         await operator.cluster.write(paths.MIGRATION, as_kafka_writes(operator.fields(paths.MIGRATION) | position))
         await quorum.idle(5)
@@ -76,7 +72,7 @@ async def lost_response(operator, status):
     await operator.take("create-topic", "proof")
     has_stopped = operator.znode(paths.topic("proof")) is None
     endangers_brokers = has_stopped and bool(found["brokers"]["zk"])
-    assert ["/migration has not moved" in detail for detail in _blocks(found)] == [True] * endangers_brokers
+    assert ["/migration has not moved" in detail for detail in blocks(found)] == [True] * endangers_brokers
     if has_stopped:
         await _failover_repairs(operator, status)
     return endangers_brokers
@@ -98,7 +94,7 @@ async def silent_address(operator, status):
 async def wrong_address(operator, status):
     """Check that the status is blocked and mentions the chroot if --zookeeper does not point to this cluster."""
     found = await status("--zookeeper", operator.rng.choice(["no-chroot", "other-cluster"]))
-    assert ["chroot" in detail for detail in _blocks(found)] == [True]
+    assert ["chroot" in detail for detail in blocks(found)] == [True]
     assert "empty data directory" not in json.dumps(found)
     return True
 

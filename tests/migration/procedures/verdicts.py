@@ -3,7 +3,7 @@
 If the status is healthy, a new topic must reach ZooKeeper and the brokers. If a stage is blocked, the reported cause
 must be true. At one blocked step, the simulated operator abandons the planned steps and follows the printed advice,
 which must lose no topic. At one healthy step in dual write, each of the procedure's `hidden_faults` is injected and
-repaired.
+repaired. Its `risky_changes` are then made together, and the printed advice must lead back to `on track`.
 """
 
 import argparse
@@ -32,8 +32,10 @@ from tests.migration.procedures.causes import CAUSES, Operator
 from tests.migration.procedures.cluster import started_cluster
 from tests.migration.procedures.comparison import SYNCS
 from tests.migration.procedures.controllers import NO_DRIVER, PykraftNode
-from tests.migration.procedures.hidden_faults import HIDDEN_FAULTS, STRICT, wrong_zookeeper
+from tests.migration.procedures.hidden_faults import HIDDEN_FAULTS, wrong_zookeeper
+from tests.migration.procedures.printed_advice import STRICT, blocks, follow_until_on_track
 from tests.migration.procedures.recording import first_zookeeper
+from tests.migration.procedures.risky_changes import RISKY_CHANGES
 from tests.migration.stories.controllers import HOUR_MS
 
 ADVICE_ROUNDS_MAX = 8
@@ -89,7 +91,7 @@ class _StatusChecker:
         self._cluster = operator.cluster
         self._quorum = operator.cluster.quorum
         self._probes = 0
-        self._hidden_faults = []
+        self._hidden_faults, self._risky_changes = [], []
         self._is_claim_hidden = self._deletes_segments = False
         self._parser = argparse.ArgumentParser()
         command.add_status(self._parser)
@@ -105,6 +107,7 @@ class _StatusChecker:
         for number, step in enumerate(steps):
             if number == min(faults_from, patience):
                 self._hidden_faults = list(story.get("hidden_faults", ()))
+                self._risky_changes = list(story.get("risky_changes", ()))
             await self._operator.take(*step)
             blocked = await self._check()
             is_mistake = any(not cause.is_routine for cause, _ in blocked)
@@ -143,23 +146,37 @@ class _StatusChecker:
             blind_spot = await self._probe(is_dual_write=is_dual_write)
             if is_dual_write and blind_spot is None and status["dual_write_lag"] and not self._counts_edits:
                 self._fail(f"a lag of {status['dual_write_lag']} at rest, although dual write works")
-            if is_dual_write and blind_spot is None and self._hidden_faults:
+            if is_dual_write and blind_spot is None and (self._hidden_faults or self._risky_changes):
                 await self._inject_hidden_faults()
         self.seen.add(f"cannot see {blind_spot}" if blind_spot else verdict)
         return []
 
     async def _inject_hidden_faults(self):
-        if (strict := await self._status(*STRICT))["verdict"] == "blocked":
-            if not self._has_edits:
-                self._fail(f"nobody has edited ZooKeeper, but it differs from the log: {strict['stages']}")
-            return
+        if blocked := blocks(await self._status(*STRICT)):
+            if not self._has_edits and not all("id: replayed-log:" in detail for detail in blocked):
+                self._fail(f"nobody has edited ZooKeeper, but it differs from the log: {blocked}")
+            await self._checked("the advice", follow_until_on_track)
         while self._hidden_faults:
             name = self._hidden_faults.pop()
-            try:
-                if await HIDDEN_FAULTS[name](self._operator, self._status):
-                    self.seen.add(name)
-            except AssertionError as error:
-                self._fail(f"{name}: {''.join(traceback.format_tb(error.__traceback__))}{await self._status(*STRICT)}")
+            if await self._checked(name, HIDDEN_FAULTS[name]):
+                self.seen.add(name)
+        if self._risky_changes:
+            await self._checked(str(self._risky_changes), self._make_risky_changes)
+
+    async def _make_risky_changes(self, operator, status):
+        while self._risky_changes:
+            await RISKY_CHANGES[self._risky_changes.pop()](operator)
+        found = await status(*STRICT)
+        self.seen |= {f"risky and {found['verdict']}", *(each["code"] for each in found["findings"])}
+        await follow_until_on_track(operator, status)
+        assert await self._probe(is_dual_write=True) is None
+
+    async def _checked(self, name, check):
+        """Return the result of a check. If one of its assertions fails, fail with the steps and the status."""
+        try:
+            return await check(self._operator, self._status)
+        except AssertionError as error:
+            return self._fail(f"{name}: {''.join(traceback.format_exception(error))}{await self._status(*STRICT)}")
 
     @property
     def _has_edits(self):
