@@ -1,7 +1,8 @@
 """Benchmark reading, loading, appending to and replaying the metadata log, against Kafka's tools and controller.
 
 The main part, `week`, runs the `pykraft log` commands on a generated log that covers one week of a cluster (see
-log_commands.py). The part `recovery` measures `log survey` and `log recover` (see log_recovery.py).
+log_commands.py). The part `recovery` measures `log survey` and `log recover` (see log_recovery.py). The part `history`
+measures the search of the migration commands for deleted topics and users (see log_history.py).
 
 The part `partitions` uses a log with many partitions in large batches. It times each dump tool as a whole process, with
 the output discarded. It then starts each controller on that log, and measures the time from process start until a
@@ -30,6 +31,7 @@ from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatR
 from pykraft.transport import BlockingConnection
 from tools.benchmarks.compare import AS_INSTALLED, Figure, alternating_runs, parser, progress, report, work_folder
 from tools.benchmarks.log_commands import measure_week, run_command, run_kafka_dump, week_options
+from tools.benchmarks.log_history import measure_history
 from tools.benchmarks.log_recovery import measure_recovery
 from tools.benchmarks.log_sample import NODE_ID, Cluster, write_log
 from tools.benchmarks.start import resident_mb
@@ -161,7 +163,9 @@ def alone(folder: Path, args: Any) -> tuple[dict[str, str], bool]:
 def main() -> int:
     """Benchmark reading and writing the metadata log, print the results, and return the exit code."""
     options = parser(__doc__.splitlines()[0])
-    options.add_argument("--part", choices=("week", "partitions", "recovery"), help="measure one sample only")
+    options.add_argument(
+        "--part", choices=("week", "partitions", "recovery", "history"), help="measure one sample only"
+    )
     week_options(options)
     options.add_argument("--partitions", type=int, default=200_000, help="PartitionRecords in the log (200000)")
     options.add_argument("--topic", type=int, default=100, help="partitions of a topic (100)")
@@ -171,12 +175,18 @@ def main() -> int:
     options.add_argument("--heap", type=int, default=1024, metavar="MB", help="heap of Kafka's controller (1024)")
     options.add_argument("--idle", type=float, default=2.0, metavar="S", help="seconds before memory is read (2)")
     args = options.parse_args()
-    if args.only != "pykraft" and args.part != "recovery":
+    if args.only != "pykraft" and args.part not in ("recovery", "history"):
         jars.ensure(args.kafka, progress)
     figures: list[Figure] = []
     notes: dict[str, str] = {}
     good = True
-    for name, measure in (("week", measure_week), ("recovery", measure_recovery), ("partitions", measure_partitions)):
+    parts = {
+        "week": measure_week,
+        "recovery": measure_recovery,
+        "partitions": measure_partitions,
+        "history": measure_history,
+    }
+    for name, measure in parts.items():
         if args.part in (None, name):
             more, more_notes, is_met = measure(args)
             figures, notes, good = figures + more, notes | more_notes, good and is_met

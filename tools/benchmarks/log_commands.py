@@ -71,16 +71,17 @@ def week_options(options: argparse.ArgumentParser) -> None:
 
 def run_command(command: str, log: Path, *options: str) -> Cost:
     """Run a `log` command. Raises LabError."""
-    return _run([sys.executable, "-m", "pykraft", "log", command, str(log), *options])
+    return run_process([sys.executable, "-m", "pykraft", "log", command, str(log), *options])
 
 
 def run_kafka_dump(segment: Path, version: str) -> Cost:
     """Run kafka-dump-log. Raises LabError."""
     java = [jars.java(), "-cp", jars.class_path(version), tools.DUMP_LOG]
-    return _run([*java, "--cluster-metadata-decoder", "--files", str(segment)])
+    return run_process([*java, "--cluster-metadata-decoder", "--files", str(segment)])
 
 
-def _run(command: list[str]) -> Cost:
+def run_process(command: list[str]) -> Cost:
+    """Run a command without output, and return its cost. Raises LabError."""
     with tempfile.TemporaryFile() as errors:
         begun = time.monotonic()
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=errors)
@@ -95,7 +96,7 @@ def _run(command: list[str]) -> Cost:
     )
 
 
-def _sample(cache: Path, weeks: float, *, snapshots: bool = False) -> Path:
+def sample_log(cache: Path, weeks: float, *, snapshots: bool = False) -> Path:
     """Generate a sample log in a separate process, and return its directory.
 
     Generating it here would inflate the measured commands' peak memory, which is at least that of their parent.
@@ -130,7 +131,7 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
     def seconds(cost: Cost) -> float:
         return cost.cpu_seconds if args.cpu else cost.seconds
 
-    week = _sample(args.cache, args.weeks)
+    week = sample_log(args.cache, args.weeks)
     [segment] = open_log(week).reader.segments
     progress(f"log of {segment.stat().st_size / 1e6:.0f} MB")
     kafka = [] if args.only == "pykraft" else [seconds(run_kafka_dump(segment, args.kafka)) for _ in range(args.runs)]
@@ -142,7 +143,7 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
         if args.only == "kafka":
             continue
         costs = [run_command(command, week) for _ in range(args.runs)]
-        tenth = run_command(command, _sample(args.cache, args.weeks / 10))
+        tenth = run_command(command, sample_log(args.cache, args.weeks / 10))
         figure.values["pykraft"] = [*map(seconds, costs)]
         whole_s, whole_mb = figure.median("pykraft"), costs[0].memory_mb
         progress(f"{command} {whole_s:.2f} s")
@@ -151,7 +152,7 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
         detail = f"{whole_mb:.0f} MB / {tenth.memory_mb:.0f} MB"
         ratios[f"{command}, memory / that of a tenth"] = whole_mb / tenth.memory_mb, MEMORY_GROWTH_MAX, detail
     if args.snapshots and args.only != "kafka":
-        log = open_log(_sample(args.cache, args.weeks, snapshots=True)).reader
+        log = open_log(sample_log(args.cache, args.weeks, snapshots=True)).reader
         both, alone = (
             min(seconds(run_command("image", path)) for _ in range(SNAPSHOT_RUNS))
             for path in (log.root, log.checkpoints[-1].path)
