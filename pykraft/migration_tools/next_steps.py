@@ -31,7 +31,8 @@ AFTER_IDLE_STANDSTILL: Final = (
 DURING_SYNC: Final = (
     "Restart no broker, and wait: the sync of a large cluster takes minutes. Set a topic's config to a new value, which"
     " moves /migration if the sync has ended. If it does not move, read the controller's log, and remove the cause of"
-    " any error: the controller repeats a failed sync by itself"
+    " any error: the controller repeats a failed sync by itself. Only if it keeps logging 'KRaft Migration ZNode"
+    f" failed' does it need a restart. {BEFORE_FAILOVER}"
 )
 IF_WRITES_ARE_REJECTED: Final = (
     "If the active controller logs NoAuth, first correct the ACLs of those znodes or the controllers' ZooKeeper login"
