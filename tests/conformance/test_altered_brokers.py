@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from pykraft.conformance.case import Mutant, on
-from pykraft.conformance.report import Verdict
+from pykraft.conformance.report import Verdict, outcome
 from tests.conformance.broker_runs import run_cases
 
 ALTERED: Final[dict[str, Mutant]] = {
@@ -22,6 +22,10 @@ ALTERED: Final[dict[str, Mutant]] = {
     "B-SHD-06": on("BrokerRegistration", change_request={"previous_broker_epoch": 5}),
 }
 """Broker defects, by the id of the case that must detect each."""
+ALSO_AFFECTED: Final = {
+    "B-HB-05": ["B-REG-09"],  # This case checks the epoch of heartbeats too.
+    "B-ISR-01": ["B-APP-02"],  # This case elects a follower that the broker must have added to the ISR.
+}
 RESPONSE_TIMEOUT_S: Final = 2.0
 """B-FLT-01 and B-FWD-03 make the broker retry a forwarded request six times, and its backoffs alone take 0.51 s."""
 QUIET_PERIOD_S: Final = 0.1
@@ -32,7 +36,8 @@ pytestmark = pytest.mark.nightly  # takes a minute
 @pytest.mark.parametrize("case", ALTERED)
 def test_the_broker_suite_detects_a_defect_injected_into_the_brokers_requests(tmp_path: Path, case: str) -> None:
     results = trio.run(run_cases, tmp_path, "B-*", ALTERED[case], RESPONSE_TIMEOUT_S, QUIET_PERIOD_S).results
-    failed = [each.id for each in results if each.verdict is not Verdict.PASS]
+    failed = {each.id: outcome(each) for each in results if each.verdict is not Verdict.PASS}
     assert case in failed
     # A wrong epoch may also fail the controller failover cases (B-LDR).
-    assert {each.rpartition("-")[0] for each in failed} <= {case.rpartition("-")[0], "B-LDR"}
+    related = case.rpartition("-")[0], "B-LDR", *ALSO_AFFECTED.get(case, ())
+    assert not [f"{id_}: {text}" for id_, text in failed.items() if not id_.startswith(related)]
