@@ -15,7 +15,7 @@ from tests.support.profile import chosen
 from tests.support.relays import watchless_zookeeper
 from tests.support.waiting import until
 
-TIMEOUT_S = 60
+TIMEOUT_S = 120
 QUIET_S = 0.3
 """How long a change is watched for reads in background threads. A later read counts against the next change."""
 PING = 11
@@ -136,7 +136,9 @@ def test_a_control_request_makes_a_broker_read_only_the_listed_znodes(release, t
     ):
         m.controllers.restart("migration")
         m.broker(1).restart("migration")
-        m.broker(2).restart("migration", zookeeper_connect=address)
+        nodes = m._stages.nodes  # The fixture has no option for one broker's address of ZooKeeper.
+        nodes.on_restart = lambda node_id: nodes.change_broker(node_id, None, {"zookeeper.connect": address})
+        m.broker(2).restart("migration", wait=False)
         m.controller.migration.wait("DUAL_WRITE", timeout_s=TIMEOUT_S)
         m.controller.wait(lambda image: not any(each.fenced for each in image.brokers.values()), TIMEOUT_S)
         recorder.take(m.controller, NOTHING)

@@ -77,7 +77,7 @@ class Story:
         self._terms = 1 if like_kafka else rng.choice((1, 1, 2, 4))
         self._log = Log(commit_s=rng.choice((0, 0.002)))
         self._zookeeper = FakeZooKeeper(latency_s=rng.choice((0, 0.002, 0.02)))
-        self.zookeeper_order = ZooKeeperOrder(self._zookeeper)
+        self.zookeeper_order = ZooKeeperOrder(self._zookeeper, like_kafka=like_kafka)
         self._controller = self._checks = None
         make(self._zookeeper, {"/controller_epoch": "1", **{f"/brokers/ids/{each}": "{}" for each in BROKER_IDS}})
 

@@ -1,7 +1,7 @@
 """Checks that a new replica is sent to brokers only after ZooKeeper has stored its topic's config and has responded.
 
 After ZooKeeper rejects a topic's config with NO_AUTH, the requirement of a stored config is waived for that topic,
-until `/migration` gets a new offset.
+until `/migration` gets a new offset. With `like_kafka` the waiver lasts, because the rejected change is dropped.
 
 The check observes the committed image, the znodes and the controller's ZooKeeper requests. It does not rely on the
 migration driver's state.
@@ -35,8 +35,8 @@ class _NewReplica:
 class ZooKeeperOrder:
     """Checks that brokers learn of a new replica only after its topic's config is stored in ZooKeeper."""
 
-    def __init__(self, zookeeper):
-        self._zookeeper = zookeeper
+    def __init__(self, zookeeper, *, like_kafka):
+        self._zookeeper, self._like_kafka = zookeeper, like_kafka
         self._waiting = []
         self.rejected_topics = {}
         """The topics whose write ZooKeeper has rejected since `/migration` got its offset, each with that offset."""
@@ -86,7 +86,9 @@ class ZooKeeperOrder:
             is_waived = replica.name in self.rejected_topics
             replica.has_config |= is_waived or self._stored_config(replica.name) in replica.configs
         self._waiting = [replica for replica in self._waiting if not (replica.has_config and replica.has_response)]
-        self.rejected_topics = {name: at for name, at in self.rejected_topics.items() if at == self._stored_offset()}
+        if self.rejected_topics and not self._like_kafka:
+            offset = self._stored_offset()
+            self.rejected_topics = {name: at for name, at in self.rejected_topics.items() if at == offset}
 
     def _stored_offset(self):
         return content(self._zookeeper, "/migration")["kraft_metadata_offset"]
