@@ -265,7 +265,7 @@ def _needs_idle_writes(facts: StatusFacts, log: LeadersLog) -> bool:
     See the `idle_writes` module.
     """
     zookeeper = facts.zookeeper
-    if zookeeper is None or not _is_copied(facts) or has_wrong_zookeeper(facts):
+    if zookeeper is None or not has_taken_over(facts):
         return False
     is_kafka = not (zookeeper.is_written_by_pykraft or zookeeper.has_pykraft_claim)
     return is_kafka and log.metadata_level_max >= IDLE_WRITES_SINCE and bool(broker_ids(facts.image, zk=True))

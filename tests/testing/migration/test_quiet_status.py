@@ -342,6 +342,17 @@ def test_a_kafka_controller_in_its_sync_blocks_status_and_run_without_advice_of_
     m.advance("dual-write", timeout_s=DEADLINE_S)
 
 
+def test_run_does_not_blame_the_sync_for_a_kafka_controller_that_has_not_claimed_zookeeper(migrated, monkeypatch):
+    m = migrated("dual-write", like_kafka=True)
+    m.controller.migration.hold(before="BECOME_CONTROLLER")
+    m.controllers.restart()
+    m.controller.migration.wait_held(DEADLINE_S)
+    m.zookeeper.set("/migration", as_kafka_writes(json.loads(m.zookeeper.get("/migration"))))
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
+    text = str(dry_run_of(m).waiting_for)
+    assert ("not-following:3000" in text, "in its sync" in text) == (True, False)
+
+
 def test_commands_succeed_if_the_first_controller_address_never_responds(migrated, monkeypatch):
     monkeypatch.setattr(live_log, "RESPONSE_TIMEOUT_S", 3600)
     m = migrated("dual-write")
