@@ -87,7 +87,8 @@ def shortened(findings: Iterable[Finding]) -> list[str]:
         texts += group[:NAMED_MAX]
         if len(group) > NAMED_MAX:
             count = counted(len(group) - NAMED_MAX, "further finding")
-            texts.append(f"{severity.upper()} {code}: {count}, to be listed once those above are repaired or accepted")
+            settled = "repaired" if severity is Severity.ACCEPTED else "repaired or accepted"
+            texts.append(f"{severity.upper()} {code}: {count}, to be listed once those above are {settled}")
     return texts
 
 

@@ -72,8 +72,9 @@ def _recreated(topic: str, keys: str, severity: Severity) -> Finding:
         "was deleted and created again. From Kafka 3.8 on, a broker that starts in KRaft mode, or a restarted"
         f" controller, can give it the deleted topic's {keys}. An old retention or cleanup policy deletes messages",
         f"with `kafka-configs --bootstrap-server`, set {keys} on this topic to the value now in force from the brokers'"
-        " defaults, which `--describe --all` shows. Never set the deleted topic's value: it would apply at once. Then"
-        " delete each of these keys",
+        " defaults, which `--describe --all` shows. Never set the deleted topic's value: it would apply at once. A"
+        " value that is shown as DYNAMIC_TOPIC_CONFIG is that old one, so take the brokers' default from a topic"
+        " without configs instead. Then delete each of these keys",
         finding_id(f"{Code.REPLAYED_LOG}:topic", topic),
     )
 

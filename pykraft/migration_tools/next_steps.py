@@ -35,7 +35,8 @@ DURING_SYNC: Final = (
     f" failed' does it need a restart. {BEFORE_FAILOVER}"
 )
 IF_WRITES_ARE_REJECTED: Final = (
-    "If the active controller logs NoAuth, first correct the ACLs of those znodes or the controllers' ZooKeeper login"
+    "If the active controller logs that ZooKeeper rejects a write, first remove the cause, which would keep the next"
+    " controller in its sync. For NoAuth, correct the ACL of that znode or the controllers' ZooKeeper login"
 )
 _PROVE_DUAL_WRITE: Final = (
     "before each restart, prove that dual write works: set a topic's config to a new value, and go on only if"

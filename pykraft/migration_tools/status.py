@@ -708,11 +708,12 @@ def _progress_of_dual_write(facts: StatusFacts) -> _Result:
         )
     if is_lagging:
         still = f", and nothing was written for {STANDSTILL_S:g} s" if facts.stands_still else ""
+        differs = f". It differs from the log in {_znodes(facts.differing_znodes)}" if facts.differing_znodes else ""
         return _blocked(
-            f"ZooKeeper is {facts.unwritten} records behind{still} ({offsets}). Restart no broker. Read the active"
-            " controller's log: it may still be catching up, as in the sync after a failover. If its writes fail, check"
-            f" that ZooKeeper is up. {next_steps.IF_WRITES_ARE_REJECTED}{repairs}. If ZooKeeper still stays behind, a"
-            f" controller failover helps. {next_steps.FAILOVER}"
+            f"ZooKeeper is {facts.unwritten} records behind{still} ({offsets}){differs}. Restart no broker. Read the"
+            " active controller's log: it may still be catching up, as in the sync after a failover. If its writes"
+            f" fail, check that ZooKeeper is up. {next_steps.IF_WRITES_ARE_REJECTED}{repairs}. If ZooKeeper still stays"
+            f" behind, a controller failover helps. {next_steps.FAILOVER}"
         )
     if has_stopped:
         return _blocked(

@@ -28,6 +28,12 @@ def test_a_recreated_topic_is_only_a_warning_once_no_broker_is_in_zookeeper_mode
     assert history.findings() == {"replayed-log:topic:orders": "warning"}
 
 
+def test_the_repair_of_a_recreated_topic_says_how_to_recognise_an_old_value_that_already_applies():
+    recreate(history := History(), "orders")
+    (finding,) = replay_hazards(history.image, history.delta, 99)
+    assert "DYNAMIC_TOPIC_CONFIG" in finding.remedy
+
+
 def test_users_that_a_snapshot_has_lost_block_until_their_passwords_are_set_again():
     history = History()
     history.add_user("alice")

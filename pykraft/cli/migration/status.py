@@ -117,7 +117,7 @@ async def _status(options: argparse.Namespace) -> int:
             print(f"{stage.stage:<14} {stage.state.upper():<8} {stage.detail}")
             for step in stage.steps:
                 print(f"{'':<24}{step}")
-        for text in shortened(each for each in facts.hazards if each.severity is Severity.WARNING):
+        for text in shortened(each for each in facts.hazards if each.severity is not Severity.BLOCKER):
             print(text)
         print(verdict(found))
     return {"blocked": CHECK_FAILED, "unknown": CANNOT_RUN}.get(verdict(found), DONE)

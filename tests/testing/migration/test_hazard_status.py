@@ -9,6 +9,7 @@ from pykraft.migration_tools import leaders_log
 from pykraft.migration_tools.orchestrator import checks
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.server import snapshots
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.support.waiting import until
 from tests.testing.migration.dual_write import DEADLINE_S, SNAPSHOTS, drop_a_write, dry_run_of, idle_until_a_snapshot
 from tools.public_api.samples import send_request
@@ -59,6 +60,22 @@ def test_a_recreated_topic_holds_up_neither_the_advance_of_a_test_nor_a_rollback
     assert (ID in printed, "unmatched-accept:misspelled" in printed) == (True, True)
     m.advance("kraft-brokers", timeout_s=DEADLINE_S)
     assert m._stages.run("back", print, DEADLINE_S).reached
+
+
+def test_the_status_prints_the_repair_of_an_accepted_finding_since_a_failover_still_needs_it(migrated, capsys):
+    m = migrated("dual-write")
+    recreate(m)
+    assert main(["migration", "status", *nodes(m), *STRICT, "--accept", ID]) == 0
+    assert "ACCEPTED replayed-log: topic orders" in capsys.readouterr().out
+
+
+def test_the_status_names_a_rejected_znode_and_warns_of_a_failover_before_its_repair(migrated, status):
+    m = migrated("dual-write")
+    closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, "/config/topics/orders", times=1_000))
+    m.controller.alter_configs({"retention.ms": 777}, topic="orders")
+    text = status(m, *STRICT)["dual-write"]["detail"]
+    closed.times = 0
+    assert text.index("/config/topics/orders") < text.index("rejects") < text.index("restart the active controller")
 
 
 def test_deleted_records_give_a_warning_and_leave_the_verdict_on_track(migrated, status, monkeypatch):
