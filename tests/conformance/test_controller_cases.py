@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
+import pykraft.testing
 from pykraft.conformance.case import Case
 from pykraft.conformance.controller.fetches import WAIT_MS
 from pykraft.conformance.controller.target import SESSION_S, Controller
@@ -74,3 +75,26 @@ def test_each_controller_case_detects_an_injected_defect_with_the_default_timeou
     with shared_controllers() as chosen:
         result = run_case(chosen(release, case), release, case, case.mutant, attempts=1)
     assert not (problem := unrelated_to(case.mutant, result)), "\n".join([problem, *details(result, "")])
+
+
+@pytest.mark.integration
+def test_the_case_of_the_last_replica_retries_a_restart_that_is_rejected_at_first():
+    def is_restart(request):
+        return request.message.broker_id in fenced
+
+    def note_fencing(request):
+        fenced.add(request.message.broker_id)
+
+    fenced = set()
+    with pykraft.testing.controller(release="3.9", broker_session_timeout_ms=15_000) as c:
+        c.on("BrokerHeartbeat", want_fence=True, times=None, change_request=note_fencing)
+        rejections = c.on("BrokerRegistration", when=is_restart, times=2, error="DUPLICATE_BROKER_REGISTRATION")
+        result = run_case([c], RELEASE, next(case for case in CASES if case.id == "C-HB-11"))
+    assert (result.verdict, result.reason, rejections.applied) == (Verdict.PASS, None, 2)
+
+
+@pytest.mark.parametrize("case_id", ["C-CLU-01", "C-CLU-02"])
+@pytest.mark.integration
+def test_the_describe_cluster_cases_are_skipped_at_a_metadata_version_without_registered_controllers(case_id):
+    with pykraft.testing.controller(release="3.9", inter_broker_protocol_version="3.6") as c:
+        assert run_case([c], RELEASE, next(case for case in CASES if case.id == case_id)).verdict is Verdict.SKIP

@@ -28,6 +28,7 @@ from pykraft.conformance.controller.brokers import WISHES, Broker
 from pykraft.conformance.controller.partitions import Partition, created_partition, expect_partition, new_partition
 from pykraft.conformance.controller.rejections import error_codes, rejects, responses_to
 from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.sessions import restart_after_session
 from pykraft.conformance.controller.shutdown import wait_for_shutdown
 from pykraft.conformance.controller.situations import (
     expect_fencing_in_log,
@@ -49,7 +50,6 @@ from pykraft.protocol.messages.create_topics_request import (
     CreatableTopic,
     CreateTopicsRequestData,
 )
-from pykraft.protocol.uuids import random_uuid
 
 GROUP: Final = Group[Controller]("C-HB", "BrokerHeartbeat and fencing", runs=in_rounds)
 
@@ -301,8 +301,9 @@ async def back_to_lead(controller: Controller) -> None:
     broker, partitions = await last_member_partitions(controller)
     for restarts in False, controller.is_varied:
         await broker.fence()
-        if restarts:  # From 4.0 on, Kafka rejects this until the session has expired.
-            await broker.register(incarnation_id=random_uuid(controller.random), previous_broker_epoch=broker.epoch)
+        if restarts:
+            with if_possible("a restart"):
+                await restart_after_session(controller, broker)
         epochs = [(await partition.state()).leader_epoch for partition in partitions]
         await broker.unfence()
         for partition, epoch in zip(partitions, epochs, strict=True):

@@ -9,6 +9,7 @@ from pykraft.conformance.case import (
     Group,
     Level,
     Option,
+    SkippedError,
     expect,
     expect_all,
     expect_error_pairs,
@@ -29,6 +30,7 @@ from pykraft.conformance.controller.situations import (
 )
 from pykraft.conformance.controller.target import Controller
 from pykraft.controller.describe_cluster import EndpointType
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.image.model import NO_LEADER
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -47,6 +49,13 @@ UNKNOWN_ENDPOINT_TYPE: Final = 7
 UNREGISTERED: Final = on("UnregisterBroker", change={"error_code": "NONE"})
 
 
+def _require_controller_registrations(controller: Controller) -> None:
+    """Raise SkippedError if the metadata.version has no registered controllers, which DescribeCluster needs."""
+    level = controller.finalized.get(FEATURE_NAME)
+    if level is not None and level < MetadataVersion.IBP_3_7_IV0:
+        raise SkippedError("metadata.version is below 3.7-IV0")
+
+
 @GROUP.case(
     "C-CLU-01",
     Level.SHOULD,
@@ -59,6 +68,7 @@ UNREGISTERED: Final = on("UnregisterBroker", change={"error_code": "NONE"})
     mutant=on("DescribeCluster", change={"controller_id": -1}),
 )
 async def controllers(controller: Controller) -> None:
+    _require_controller_registrations(controller)
     voters = set(controller.quorum.voters)
     describe = partial(controller.send, DescribeClusterRequestData(endpoint_type=EndpointType.CONTROLLER))
     # A controller registers soon after it has started.
@@ -84,6 +94,8 @@ async def controllers(controller: Controller) -> None:
     mutant=on("DescribeCluster", change={"error_code": "NONE"}),
 )
 async def endpoint_types(controller: Controller) -> None:
+    _require_controller_registrations(controller)
+
     async def send(endpoint_type: int, version: int | None = None) -> int:
         return int((await controller.send(DescribeClusterRequestData(endpoint_type=endpoint_type), version)).error_code)
 

@@ -11,6 +11,7 @@ import trio
 
 from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET
 from pykraft.client.metadata_log import set_replica
+from pykraft.common.polling import async_poll
 from pykraft.conformance.case import (
     FailedError,
     SkippedError,
@@ -38,6 +39,8 @@ from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRe
 from pykraft.protocol.uuids import random_uuid
 
 SESSION_KEY: Final = "broker.session.timeout.ms"
+AWAITED_SESSION_S_MAX: Final = 30.0
+"""The longest session whose end the suite awaits only in order to restart a broker."""
 WATCHED_SESSIONS: Final = 1.2
 PROBES_IN_SESSION: Final = 30
 SLACK: Final = 0.25
@@ -61,6 +64,21 @@ async def session_s(controller: Controller) -> float:
                 each.value for each in found.configs if each.name == SESSION_KEY and (each.value or "").isdecimal()
             ]
     return int(values[0]) / 1000 if values else controller.settings.session_s
+
+
+async def restart_after_session(controller: Controller, broker: Broker) -> None:
+    """Register the next incarnation of a fenced broker that has shut down cleanly. Raises FailedError.
+
+    From 4.0 on, Kafka rejects it until the old session has expired, so the request is repeated for that long.
+    """
+    session = min(await session_s(controller), AWAITED_SESSION_S_MAX)
+    response = await async_poll(
+        partial(broker.register, incarnation_id=random_uuid(controller.random), previous_broker_epoch=broker.epoch),
+        session * (1 + SLACK) + SLACK_S,
+        until=lambda found: found.error_code != ErrorCode.DUPLICATE_BROKER_REGISTRATION,
+        interval_s=session / PROBES_IN_SESSION,
+    )
+    expect(response, error_code=ErrorCode.NONE)
 
 
 def was_fenced(controller: Controller, broker: Broker, since_offset: int = 0) -> bool:
