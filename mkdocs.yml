@@ -147,6 +147,7 @@ nav:
       - conformance/rules/controller-admin.md
       - conformance/rules/controller-partitions.md
       - conformance/rules/controller-quorum.md
+      - conformance/rules/controller-histories.md
       - conformance/rules/controller-migration.md
       - conformance/rules/broker-startup.md
       - conformance/rules/broker-log.md

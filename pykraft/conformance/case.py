@@ -86,6 +86,8 @@ class FailedError(PykraftError):
         self.missing = missing
         self.step: str | None = None
         """The step of the set-up that failed, or None if the case's own check failed."""
+        self.circumstances: str | None = None
+        """Lines that describe the request and the state in which a generated step failed."""
 
 
 class SkippedError(PykraftError):

@@ -358,6 +358,8 @@ def _verdict_of_error(error: BaseException) -> tuple[Verdict, dict[str, Any]]:
     match error:
         case FailedError():
             values = {"expected": plain(error.expected), "got": plain(error.got), "rows": error.rows}
+            if error.circumstances is not None:
+                values["reason"] = error.circumstances
             return Verdict.FAIL, {**values, "step": error.step, "cause": error.cause, "missing": list(error.missing)}
         case SkippedError():
             return Verdict.SKIP, {"reason": str(error), "cause": error.cause, "missing": list(error.missing)}

@@ -66,6 +66,10 @@ class Traffic:
         """Prepend traffic that was recorded before the case began, but on which its verdict depends."""
         self._kept[:0] = earlier
 
+    def clear(self) -> None:
+        """Forget the bytes that were recorded so far."""
+        self._kept, self._size = [], 0
+
     def connection(self) -> int:
         """Return the number for a new connection."""
         self._connections += 1

@@ -32,8 +32,10 @@ from tests.support.waiting import until
 
 Controllers: TypeAlias = Callable[[Release, Case[Controller]], Sequence[pykraft.testing.Controller]]
 Versions: TypeAlias = Mapping[int, tuple[int, int]]
-CASES: Final = [case for group in groups() for case in group if case.needs is not Option.ZOOKEEPER]
-"""All controller cases except those for ZooKeeper migration, which test_migration_cases.py runs."""
+CASES: Final = [
+    case for group in groups() if group.id != "C-GEN" for case in group if case.needs is not Option.ZOOKEEPER
+]
+"""All controller cases except those of the migration and of the generated histories, which have their own tests."""
 MUTANT_TIMEOUT_S: Final = 0.2
 RELEASE: Final = Release(3, 9)
 SNAPSHOTS: Final = "C-SNP"

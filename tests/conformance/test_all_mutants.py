@@ -17,8 +17,8 @@ from pykraft.controller.releases import Release
 from pykraft.faults.kinds import ON
 from tests.conformance import broker_runs as brokers
 from tests.conformance.blame import Changes
+from tests.conformance.controller_runs import CASES
 
-CASES: Final = [case for group in groups() for case in group if case.needs is not Option.ZOOKEEPER]
 RELEASE: Final = Release(3, 9)
 RESPONSE_TIMEOUT_S: Final = 0.5
 SESSION_MS: Final = 3000
@@ -43,7 +43,8 @@ async def failures(case: Case[Controller]) -> list[str]:
         target = await Controller.find(settings)
         rule = ON.make(c.sync.rules, {**case.mutant, "optional": True})
         changes = Changes(lambda: rule.applied)
-        selection = Selection(like_kafka=RELEASE, strict=True, allowed=[Option.DISRUPTIVE])
+        # The cases of C-GEN share one run, so a mutant in its traffic may fail any of them.
+        selection = Selection(skip=["C-GEN"], like_kafka=RELEASE, strict=True, allowed=[Option.DISRUPTIVE])
         return changes.wrongly_blamed(await run(groups(), target, selection, watcher=changes))
 
 

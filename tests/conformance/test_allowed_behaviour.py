@@ -13,6 +13,7 @@ from pykraft.conformance.terminal import details
 from pykraft.controller.partition_change import PartitionChangeBuilder
 from pykraft.protocol.messages.fetch_response import NodeEndpoint
 from tests.conformance.controller_runs import CASES, RELEASE, run_case
+from tests.conformance.history_runs import assert_no_failure, history_results
 
 IN_CI = ("C-ELE-02", "C-ELE-09", "C-HB-16", "C-ISR-04", "C-FET-17")
 OF_PARTITIONS = ("C-HB", "C-SHD", "C-ISR", "C-ELE", "C-DIR", "C-CLU")
@@ -62,3 +63,8 @@ def controller(monkeypatch):
 def test_mandatory_cases_pass_if_a_controller_differs_from_kafka_only_in_permitted_ways(controller, case):
     result = run_case([controller], RELEASE, case)
     assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
+
+
+@pytest.mark.parametrize("names", [["reassignments"], pytest.param([], marks=pytest.mark.nightly)], ids=["one", "all"])
+def test_the_generated_histories_pass_if_a_controller_differs_from_kafka_only_in_permitted_ways(controller, names):
+    assert_no_failure(history_results(controller, *names))

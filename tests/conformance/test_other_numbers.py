@@ -13,6 +13,7 @@ from pykraft.controller.heartbeats import BrokerControlState
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.server.handlers import broker_heartbeat, broker_registration
 from tests.conformance.controller_runs import CASES, FOLLOWERS, RELEASE, SNAPSHOTS, run_case
+from tests.conformance.history_runs import assert_no_failure, history_results
 
 pytestmark = pytest.mark.integration
 
@@ -120,3 +121,11 @@ def test_selected_mandatory_cases_tolerate_valid_epochs_and_timing_that_differ_f
 def test_all_mandatory_cases_tolerate_valid_epochs_and_timing_that_differ_from_kafkas(habit, monkeypatch):
     lines = failures(habit, MUST, monkeypatch)
     assert not lines, "\n".join(lines)
+
+
+@pytest.mark.parametrize("names", [["shutdowns"], pytest.param([], marks=pytest.mark.nightly)], ids=["one", "all"])
+@pytest.mark.parametrize("habit", IN_CI)
+def test_the_generated_histories_tolerate_valid_epochs_and_timing_that_differ_from_kafkas(habit, names, monkeypatch):
+    with pykraft.testing.controller(release=str(RELEASE), seed=2) as controller:
+        habit(controller, monkeypatch)
+        assert_no_failure(history_results(controller, *names))

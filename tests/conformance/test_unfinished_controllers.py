@@ -134,6 +134,8 @@ def test_the_first_lines_of_the_report_name_a_malformed_log_and_both_missing_api
             "C-TIM",
             "--skip",
             "C-COD",
+            "--skip",
+            "C-GEN",
         ]
         assert main.main([*command, "--json"]) == 1
     printed = capsys.readouterr()

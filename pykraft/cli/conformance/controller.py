@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import sys
+from dataclasses import replace
 from functools import partial
 
 import trio
@@ -13,8 +14,17 @@ from pykraft.cli.common import alias, client_security, command_config_option
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, seconds, selection
 from pykraft.cli.termination import terminated_as_interrupted
 from pykraft.conformance.controller import groups
-from pykraft.conformance.controller.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, SESSION_S, Controller, Settings
+from pykraft.conformance.controller.histories.cases import FAILOVER_CASE
+from pykraft.conformance.controller.target import (
+    HISTORY_SEED,
+    QUIET_PERIOD_S,
+    RESPONSE_TIMEOUT_S,
+    SESSION_S,
+    Controller,
+    Settings,
+)
 from pykraft.conformance.suite import run_suite
+from pykraft.conformance.terminal import Status
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 
 
@@ -58,6 +68,13 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         help="broker.session.timeout.ms of a controller before 3.7 (default: %(default)g)",
     )
     option(
+        "--seed",
+        type=int,
+        metavar="NUMBER",
+        help=f"seed of the generated histories, C-GEN; another seed sends other requests (default: {HISTORY_SEED})",
+    )
+    alias(parser, "--session-timeout", "--se")  # This abbreviation stays valid although --seed begins alike.
+    option(
         "--restart-command",
         metavar="COMMAND",
         help="shell command that kills and restarts the leader; adds the durability case",
@@ -94,6 +111,10 @@ async def _test_controller(options: argparse.Namespace) -> int:
         security=client_security(options),
         zookeeper=options.zookeeper and partial(open_zookeeper, ZooKeeperConfig(connect=options.zookeeper)),
         is_selected=selected.allows,
+        history_seed=HISTORY_SEED if options.seed is None else options.seed,
+        # --case does not matter, because a failure of any case may need the failover to recur.
+        histories_fail_over=replace(selected, run=()).allows(FAILOVER_CASE),
+        show_progress=Status(sys.stderr).show,
     )
     flags = (
         "--bootstrap-controller",
@@ -102,5 +123,6 @@ async def _test_controller(options: argparse.Namespace) -> int:
         "--cluster-id",
         "--restart-command",
         "--zookeeper",
+        "--seed",
     )
     return await run_suite(groups(), await Controller.find(settings), selected, results, given(options, *flags))

@@ -30,6 +30,7 @@ MODULES: Final = (
     "nodes",
     "followers",
     "timeouts",
+    "histories.cases",
     "migration",
     "log_contents",
 )

@@ -69,6 +69,7 @@ RESPONSE_TIMEOUT_S: Final = 5.0
 QUIET_PERIOD_S: Final = 0.3
 SESSION_S: Final = 9.0
 """Kafka's default of broker.session.timeout.ms."""
+HISTORY_SEED: Final = 0
 RETRY_S: Final = 0.05
 BROKER_IDS: Final = range(1_000_000, 2_000_000_000)
 """The range of the broker ids of a run, far above the ids of real brokers."""
@@ -123,6 +124,12 @@ class Settings:
 
     A migration step that forces a controller failover runs only if this is true for its case.
     """
+    history_seed: int = HISTORY_SEED
+    """Decides the steps of the generated histories, whereas `seed` decides the names and ids that a run uses."""
+    histories_fail_over: bool = False
+    """Whether the leader is deposed in the middle of the generated histories."""
+    show_progress: Callable[[str], None] = lambda _: None
+    """Receives the progress of the generated histories, which all run within one case."""
 
 
 class Controller:

@@ -1,0 +1,57 @@
+"""Removes everything that a history can have created, without relying on the responses or the log."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from pykraft.conformance.controller.histories.generator.access import QUOTAS
+from pykraft.conformance.controller.histories.generator.configs import (
+    VALUES,
+)
+from pykraft.conformance.controller.histories.generator.history import Resources
+from pykraft.conformance.controller.target import Controller
+from pykraft.controller.acl_filters import ANY
+from pykraft.controller.alter_configs import OpType
+from pykraft.controller.scram import ScramMechanism
+from pykraft.image.model import (
+    ResourceType,
+)
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages import alter_client_quotas_request as quotas
+from pykraft.protocol.messages import alter_configs_request as legacy
+from pykraft.protocol.messages import alter_user_scram_credentials_request as scram
+from pykraft.protocol.messages import incremental_alter_configs_request as incremental
+from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
+
+
+def _removals(own: Resources, sent_apis: Collection[int]) -> Iterator[Message]:
+    if ApiKey.INCREMENTAL_ALTER_CONFIGS in sent_apis:
+        deletions = [incremental.AlterableConfig(key, OpType.DELETE.value, None) for key in VALUES[ResourceType.BROKER]]
+        resources = [incremental.AlterConfigsResource(*each, deletions) for each in own.broker_resources]
+        yield incremental.IncrementalAlterConfigsRequestData(resources)
+    elif ApiKey.ALTER_CONFIGS in sent_apis:
+        yield legacy.AlterConfigsRequestData([legacy.AlterConfigsResource(*each, []) for each in own.broker_resources])
+    if ApiKey.CREATE_ACLS in sent_apis:
+        yield DeleteAclsRequestData([DeleteAclsFilter(ANY, name, ANY, None, None, ANY, ANY) for name in own.acl_names])
+    if ApiKey.ALTER_CLIENT_QUOTAS in sent_apis:
+        removals = [quotas.OpData(key, 0.0, True) for key in QUOTAS]
+        entities = [[quotas.EntityData(*each) for each in entity] for entity in own.quota_entities]
+        yield quotas.AlterClientQuotasRequestData([quotas.EntryData(each, removals) for each in entities])
+    if ApiKey.ALTER_USER_SCRAM_CREDENTIALS in sent_apis:
+        for mechanism in ScramMechanism:
+            credentials = [scram.ScramCredentialDeletion(user, mechanism.value) for user in own.users]
+            yield scram.AlterUserScramCredentialsRequestData(credentials)
+
+
+async def clean_up(client: Controller, own: Resources, sent_apis: Collection[int]) -> None:
+    """Remove the settings, then the client's brokers, and then the topics.
+
+    Kafka 4.0 cannot unregister a broker that was an eligible leader of a deleted topic.
+    """
+    for request in _removals(own, sent_apis):
+        if request.API_KEY != ApiKey.DELETE_ACLS or client.versions.latest_usable(request.API_KEY):
+            client.send_at_end(request)
+    await client.remove_created()
+    client.delete_at_end(*own.all_topics)
+    await client.remove_created()

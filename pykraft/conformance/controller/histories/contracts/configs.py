@@ -1,0 +1,88 @@
+"""The contract of IncrementalAlterConfigs and AlterConfigs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any, Final
+
+from pykraft.conformance.controller.histories.contracts.entry import (
+    Entry,
+    first_problem,
+    listed,
+    result_for,
+)
+from pykraft.conformance.controller.histories.generator.configs import (
+    INVALID_VALUE,
+    LISTS,
+    MIN_ISR,
+    UNCLEAN,
+    UNKNOWN_KEY,
+)
+from pykraft.conformance.controller.histories.state import Subject
+from pykraft.conformance.controller.histories.step import Check, Step, same
+from pykraft.controller.alter_configs import OpType
+from pykraft.image.model import (
+    ConfigResource,
+    ResourceType,
+)
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.records.config_record import ConfigRecord
+
+_LIST_OPERATIONS: Final = (OpType.APPEND, OpType.SUBTRACT)
+
+
+def _operation(config: Any) -> int:
+    return getattr(config, "config_operation", OpType.SET)
+
+
+def _items(value: str | None) -> list[str]:
+    return sorted(filter(None, (value or "").split(",")))
+
+
+def config_problem(configs: Sequence[Any]) -> str | None:
+    """Return which of the generator's mistakes the configs of a request have, if any."""
+    return first_problem(
+        {
+            "a config is unknown": any(each.name == UNKNOWN_KEY for each in configs),
+            "a config has an invalid value": any(each.value == INVALID_VALUE for each in configs),
+            "a config is no list": any(_operation(e) in _LIST_OPERATIONS and e.name not in LISTS for e in configs),
+        }
+    )
+
+
+def _effects(step: Step, subject: Subject, configs: Sequence[Any]) -> Iterator[Check]:
+    old, new = (each.facts.get(subject, {}) for each in (step.before, step.after))
+    written = {(e.resource_type, e.resource_name, e.name) for e in step.records if isinstance(e, ConfigRecord)}
+    for key in sorted((old.keys() | new.keys()) - {each.name for each in configs}):
+        yield same(subject, key, None if step.api is ApiKey.ALTER_CONFIGS else old.get(key), new.get(key))
+    for each in configs:
+        key, given, found = each.name, set(_items(each.value)), _items(new.get(each.name))
+        if _operation(each) in _LIST_OPERATIONS:
+            # Without an earlier value, the list begins with a default that the suite cannot read.
+            earlier = set(_items(old[key]) if key in old else found)
+            wanted = earlier | given if _operation(each) == OpType.APPEND else earlier - given
+            yield same(subject, key, sorted(wanted), found)
+            continue
+        yield same(subject, key, each.value, new.get(key))
+        if subject.key.type == ResourceType.BROKER and each.value is not None:
+            # Brokers reload files such as keystores when they read the record (KAFKA-14136).
+            yield same(subject, f"has a new ConfigRecord for {key}", True, (*subject.key, key) in written)
+
+
+def changes(step: Step) -> Iterator[Entry]:
+    results = {(each.resource_type, each.resource_name): each for each in listed(step, "responses")}
+    for entry in step.request.resources:
+        name, resource = entry.resource_name, ConfigResource(entry.resource_type, entry.resource_name)
+        subject, partitions = Subject("configs", resource), step.before.of_topic(name)
+        is_topic = resource.type == ResourceType.TOPIC
+        old, new = (each.facts.get(subject, {}) for each in (step.before, step.after))
+        keys = {each.name for each in entry.configs} | (old.keys() - new.keys())
+        yield Entry(
+            subject,
+            result_for(step, results, resource),
+            "the topic does not exist" if is_topic and not partitions else config_problem(entry.configs),
+            partial(_effects, step, subject, entry.configs),
+            partitions if keys & {MIN_ISR, UNCLEAN} else (),
+            is_optional=not is_topic and int(name) not in step.before.image.brokers,
+        )

@@ -1,0 +1,96 @@
+"""What the histories have found, and how a failed step is shown."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from pykraft.conformance.case import FailedError, SkippedError
+from pykraft.conformance.controller.histories.situations import Situation
+from pykraft.conformance.controller.histories.state import State, Subject, topic_configs
+from pykraft.conformance.controller.histories.step import Check
+from pykraft.conformance.rows import Comparison, text
+from pykraft.conformance.wire import Sent
+from pykraft.image.model import (
+    BrokerRegistration,
+)
+
+REPETITIONS: Final = 2
+ROWS_MAX: Final = 8
+FAILOVER: Final = "C-GEN-14"
+
+
+class Finding(NamedTuple):
+    """A case's failure in a history, with the history's traffic up to it. `is_doubtful` if a timer can explain it."""
+
+    case_id: str
+    history: str
+    step_number: int
+    is_doubtful: bool
+    failure: FailedError
+    traffic: Sequence[Sent]
+
+    def is_confirmed_by(self, later: Iterable[Finding]) -> bool:
+        """Return whether the findings of the history's repetitions confirm this one.
+
+        A doubtful failure must recur in the same step of every repetition, which a timer is very unlikely to hit.
+        """
+        alike = [each for each in later if (each.case_id, each.history) == (self.case_id, self.history)]
+        if not self.is_doubtful and not all(each.is_doubtful for each in alike):
+            return True
+        return sum(each.step_number == self.step_number for each in alike) >= REPETITIONS
+
+
+@dataclass
+class Outcome:
+    """The result of all histories. The keys are the ids of cases."""
+
+    passed_steps: Counter[str] = field(default_factory=Counter)
+    situations: set[Situation] = field(default_factory=set)
+    confirmed: dict[str, Finding] = field(default_factory=dict)
+    unconfirmed: dict[str, Finding] = field(default_factory=dict)
+    refusals: dict[int, str] = field(default_factory=dict)
+    """Why the histories stopped sending an API, by its key."""
+    interruption: FailedError | SkippedError | None = None
+    """Why a history ended early, if one did."""
+    failover_error: FailedError | SkippedError | None = None
+
+
+def _short(line: str) -> str:
+    """Abbreviate the padding of the longest topic names."""
+    return re.sub(r"x{20,}", "xx…", line)
+
+
+def _described(value: object) -> str:
+    if isinstance(value, BrokerRegistration):
+        return text(
+            {name: getattr(value, name) for name in ("epoch", "fenced", "in_controlled_shutdown", "directories")}
+        )
+    return text(value)
+
+
+def _context(before: State, subjects: Iterable[Subject]) -> Iterator[str]:
+    """Describe the earlier state of the subjects, and of the topics and brokers that they depend on."""
+    shown = []
+    for subject in subjects:
+        shown.append(subject)
+        if subject.kind == "partition":
+            shown.append(topic_configs(subject.key[0]))
+    if any(each.kind in ("broker", "topic", "partition") for each in shown):
+        shown += (each for each in before.facts if each.kind == "broker")
+    return (f"before: {each}: {_described(before.facts.get(each))}" for each in dict.fromkeys(shown))
+
+
+def failure_of(checks: Sequence[Check], before: State, *circumstances: str) -> FailedError:
+    """Build the error that shows failed checks, with lines that say where they failed, and with the earlier state."""
+    checks = checks[:ROWS_MAX]
+    rows = [
+        Comparison(e.field, text(e.expected, e.field), text(e.actual, e.field), part=_short(str(e.subject)))
+        for e in checks
+    ]
+    failure = FailedError(rows[0].expected, rows[0].actual, rows=list(dict.fromkeys(rows)))
+    failure.circumstances = _short("\n".join([*circumstances, *_context(before, (each.subject for each in checks))]))
+    return failure

@@ -1,0 +1,292 @@
+"""Sends the requests of one history to the controller under test, and has each step judged."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from random import Random
+from typing import Any, Final
+
+import trio
+
+from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET
+from pykraft.conformance.case import FailedError
+from pykraft.conformance.controller import renewals
+from pykraft.conformance.controller.histories.contracts import entries_of
+from pykraft.conformance.controller.histories.contracts.entry import (
+    Entry,
+)
+from pykraft.conformance.controller.histories.findings import Finding, Outcome, failure_of
+from pykraft.conformance.controller.histories.generator.brokers import report_offsets
+from pykraft.conformance.controller.histories.generator.configs import (
+    UNCLEAN,
+)
+from pykraft.conformance.controller.histories.generator.history import History, Resources
+from pykraft.conformance.controller.histories.judge import fenced_brokers, judge, possibly_timed_elections
+from pykraft.conformance.controller.histories.operations import Aspect, operation_of
+from pykraft.conformance.controller.histories.prediction import Prediction, Rejection
+from pykraft.conformance.controller.histories.shutdowns import Shutdowns
+from pykraft.conformance.controller.histories.situations import SITUATIONS
+from pykraft.conformance.controller.histories.state import State, Subject, own_image
+from pykraft.conformance.controller.histories.step import Check, Step
+from pykraft.conformance.controller.sessions import AWAITED_SESSION_S_MAX, SLACK
+from pykraft.conformance.controller.silence import UNANSWERED_MAX
+from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.rows import text
+from pykraft.conformance.wire import unanswered
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import (
+    ResourceType,
+)
+from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import Message
+
+SESSION_WAITS_MAX: Final = 3
+"""How often a history waits for a session to expire. After that, a rejected restart leaves the broker as it is."""
+PROGRESS_STEPS: Final = 20
+FINDINGS_MAX: Final = 5
+"""The most findings that one history keeps for a case."""
+_SWITCHED_OFF: Final = (ErrorCode.SECURITY_DISABLED, ErrorCode.TOPIC_DELETION_DISABLED)
+
+
+@dataclass
+class Shared:
+    """What all histories of a run share. They read the log through `controller`, and take turns to send requests."""
+
+    controller: Controller
+    cluster_id: str
+    session_s: float
+    outcome: Outcome = field(default_factory=Outcome)
+    shutdowns: Shutdowns = field(default_factory=Shutdowns)
+    turn: trio.StrictFIFOLock = field(default_factory=trio.StrictFIFOLock)
+    unclean_default: bool | None = None
+    lost_in_a_row: Counter[int] = field(default_factory=Counter)
+    """For each API, how many of its latest requests had no definite result."""
+    not_late: set[str] = field(default_factory=set)
+    """The cases with a failure that was still there after the quiet period."""
+
+    async def read_log(self) -> list[Message]:
+        """Return the new records, from a new leader if necessary. Raises FailedError, SkippedError, OSError."""
+        try:
+            records = await self.controller.log.read()
+        except (FailedError, OSError):
+            await self.controller.follow_leader()
+            records = await self.controller.log.read()
+        return [each.message for each in records]
+
+
+class JudgingReceiver:
+    """The receiver of one history. `client` has the history's own connections, background heartbeats and traffic."""
+
+    def __init__(self, shared: Shared, client: Controller, own: Resources, name: str) -> None:
+        self.client = client
+        self.name = name
+        self.findings: list[Finding] = []
+        self._shared = shared
+        self._own = own
+        self._seed = shared.controller.settings.history_seed
+        self.history = History(self, own, Random(f"{self._seed} {name}"), shared.cluster_id, client.features)
+        self.state = self._current_state()
+        self._steps = 0
+        self.sent_apis: set[int] = set()
+        self._session_waits = 0
+        self._heard_s: dict[int, float] = {}
+        """The time of each broker's last heartbeat, or infinity while background heartbeats keep its session."""
+        self._former: frozenset[Subject] = frozenset()
+        self._unsettled: set[Subject] = set()
+        """The subjects that a request without a definite result may still change."""
+
+    @property
+    def image(self) -> MetadataImage:
+        return self.state.image
+
+    @property
+    def has_unsettled_request(self) -> bool:
+        return bool(self._unsettled)
+
+    def versions(self, key: int) -> Sequence[int]:
+        shared = self._shared
+        # `send` drops the requests of other refused APIs, so that a repetition makes the same random choices.
+        keeps_topics = key == ApiKey.DELETE_TOPICS and key in shared.outcome.refusals
+        if keeps_topics or not shared.controller.offers(key):
+            return ()
+        versions = shared.controller.usable_versions(key)
+        # Only later versions tell whether deletions are switched off, and what the defaults of a topic are.
+        is_first = key in (ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS) and key not in self.sent_apis
+        return versions[-1:] if is_first else versions
+
+    def _current_state(self) -> State:
+        log = self._shared.controller.log
+        return State(own_image(log.image, self._own, log.end_offset - 1), self._own)
+
+    async def catch_up(self) -> list[Message]:
+        """Read the log, update `state`, and return the new records."""
+        records = await self._shared.read_log()
+        if self._shared.controller.log.end_offset - 1 != self.image.offset:
+            self.state = self._current_state()
+        if self.client.leader_epoch < self._shared.controller.log.leader_epoch:
+            self._shared.shutdowns.forget(self.image.brokers)
+            await self.client.follow_leader()
+        return records
+
+    @asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        """Let other histories run during the block. This history's brokers delay none of their shutdowns."""
+        await report_offsets(self.history, CAUGHT_UP_OFFSET)
+        self._shared.turn.release()
+        yield
+        await self._shared.turn.acquire()
+        await self.catch_up()
+
+    async def outwait_session(self, broker_id: int) -> bool:
+        session_s = self._shared.session_s
+        if self._session_waits == SESSION_WAITS_MAX or session_s > AWAITED_SESSION_S_MAX:
+            return False
+        self._session_waits += 1
+        async with self.paused():
+            await trio.sleep(session_s * (1 + SLACK))  # The sessions of the other stopped brokers expire too.
+        return True
+
+    async def send(self, request: Message, version: int) -> Any:
+        """Send a request, and judge the step. Raises FailedError, SkippedError, OSError if the target is unusable."""
+        shared, key = self._shared, request.API_KEY
+        self._steps += 1
+        if self._steps % PROGRESS_STEPS == 1:
+            self.client.settings.show_progress(f'generated histories, step {self._steps} of "{self.name}"')
+        is_direct = key in self.client.versions
+        is_for_broker = any(each.resource_type == ResourceType.BROKER for each in getattr(request, "resources", ()))
+        if key in shared.outcome.refusals or (is_for_broker and not is_direct):
+            return None  # The broker of --bootstrap-server rejects the configs of other brokers.
+        self.sent_apis.add(key)
+        before, epoch, sent_s = self.state, shared.controller.log.leader_epoch, trio.current_time()
+        response, breakdown = await self._exchange(request, version)
+        records = await self.catch_up()
+        step = Step(
+            self._own,
+            shared.cluster_id,
+            type(request).decode(request.encode(version), version),
+            version,
+            response,
+            before,
+            self.state,
+            records,
+            shared.unclean_default,
+            frozenset(self.history.shutting_down),
+            self._former,
+        )
+        entries = entries_of(step)
+        if shared.controller.log.leader_epoch != epoch:
+            breakdown = "a new quorum leader"
+        # NOT_CONTROLLER is also the error for an AlterPartition with an epoch from the future.
+        is_lost = any(
+            each.code == ErrorCode.REQUEST_TIMED_OUT or (each.code == ErrorCode.NOT_CONTROLLER and not each.problem)
+            for each in entries
+        )
+        if breakdown or is_lost:
+            await self._note_lost(step, entries, breakdown)
+            return None
+        release = self.client.settings.like_kafka
+        prediction = Prediction(release, self.client.is_migrating, shared.shutdowns) if release and is_direct else None
+        self._learn(await self._judge(step, entries, prediction), entries, sent_s)
+        return response
+
+    async def _exchange(self, request: Message, version: int) -> tuple[Any, str | None]:
+        """Return the response, or a timeout in its place, and what has happened if the connection broke."""
+        try:
+            return await self.client.send(request, version), None
+        except FailedError as failure:
+            breakdown = None if failure.cause == unanswered(request.API_KEY) else str(failure.got)
+        except OSError:
+            breakdown = None
+        return Rejection(ErrorCode.REQUEST_TIMED_OUT), breakdown
+
+    async def _note_lost(self, step: Step, entries: Sequence[Entry], breakdown: str | None) -> None:
+        """Go on after a request that may or may not have taken effect."""
+        shared = self._shared
+        if breakdown:
+            check = Check(entries[0].subject, "result", "a response of the same leader", breakdown, holds=False)
+            self._note_failure(operation_of(step, entries).case_id(Aspect.DECISION), step, [check], is_doubtful=True)
+        shared.lost_in_a_row[step.api] += 1
+        if shared.lost_in_a_row[step.api] == UNANSWERED_MAX:
+            shared.outcome.refusals[step.api] = f"{api_name(step.api)} gets no definite result"
+        shared.shutdowns.forget(self._own.broker_ids)
+        await trio.sleep(self.client.settings.quiet_s)
+        await self.catch_up()
+        if not step.before.differences(self.state):
+            self._unsettled.update(subject for each in entries for subject in (each.subject, *each.scope))
+
+    async def _judge(self, step: Step, entries: Sequence[Entry], prediction: Prediction | None) -> Step:
+        """Judge a step, and return it with the records that came late."""
+        shared, verdicts = self._shared, judge(step, entries, prediction)
+        if any(verdicts.values()) and self._is_disturbed(step, entries):
+            return step
+        if any(checks and case_id not in shared.not_late for case_id, checks in verdicts.items()):
+            await trio.sleep(self.client.settings.quiet_s)  # A controller may elect after it has responded.
+            late = await self.catch_up()
+            step = replace(step, after=self.state, records=[*step.records, *late])
+            again = judge(step, entries_of(step), prediction)
+            verdicts = {case_id: checks if again.get(case_id) else [] for case_id, checks in verdicts.items()}
+            shared.not_late.update(case_id for case_id, checks in verdicts.items() if checks)
+        for case_id, checks in verdicts.items():
+            if checks:
+                is_doubtful = bool(fenced_brokers(step) - _asking_to_stop(step) or possibly_timed_elections(step))
+                self._note_failure(case_id, step, checks, is_doubtful=is_doubtful)
+            else:
+                shared.outcome.passed_steps[case_id] += 1
+        reached = shared.outcome.situations
+        reached.update(
+            [e for e in SITUATIONS if e.case_id in verdicts and e not in reached and e.occurs(step, entries)]
+        )
+        return step
+
+    def _is_disturbed(self, step: Step, entries: Sequence[Entry]) -> bool:
+        """Return whether a timer or an earlier request may have changed the state during the step."""
+        scope = {subject for each in entries for subject in (each.subject, *each.scope)}
+        if step.api is not ApiKey.ELECT_LEADERS and not possibly_timed_elections(step) <= scope:
+            return True
+        silent_since_s = trio.current_time() - self._shared.session_s * (1 - SLACK)
+        concerned = fenced_brokers(step)
+        if step.api is ApiKey.BROKER_REGISTRATION and step.broker is not None and not step.broker.fenced:
+            concerned.add(step.broker.id)
+        if any(self._heard_s.get(each, silent_since_s) <= silent_since_s for each in concerned):
+            return True
+        return not self._unsettled.isdisjoint(step.changed)
+
+    def _note_failure(self, case_id: str, step: Step, checks: Sequence[Check], *, is_doubtful: bool) -> None:
+        request = f"request: {api_name(step.api)} v{step.version} {text(step.request)}"
+        self.note(case_id, checks, step.before, request, is_doubtful=is_doubtful)
+
+    def note(self, case_id: str, checks: Sequence[Check], before: State, event: str, *, is_doubtful: bool) -> None:
+        """Keep the failed checks of the latest step. `event` says what has happened in it."""
+        if sum((each.case_id, each.is_doubtful) == (case_id, is_doubtful) for each in self.findings) < FINDINGS_MAX:
+            place = f'step {self._steps} of the history "{self.name}", with seed {self._seed}'
+            failure, traffic = failure_of(checks, before, place, event), list(self.client.traffic)
+            self.findings.append(Finding(case_id, self.name, self._steps, is_doubtful, failure, traffic))
+
+    def _learn(self, step: Step, entries: Sequence[Entry], sent_s: float) -> None:
+        """Keep what a step reveals about the target's settings and its state in memory."""
+        shared = self._shared
+        shared.lost_in_a_row[step.api] = 0
+        shared.shutdowns.follow(step)
+        self._former |= {each for each in step.changed if each.kind == "topic" and each not in step.after.facts}
+        if step.api is ApiKey.BROKER_HEARTBEAT and not step.response.error_code:
+            is_renewed = not _asking_to_stop(step) and shared.session_s > 2 * renewals.INTERVAL_S
+            self._heard_s[step.request.broker_id] = math.inf if is_renewed else sent_s
+        for code in _SWITCHED_OFF:
+            if any(each.code == code for each in entries):
+                shared.outcome.refusals[step.api] = f"{api_name(step.api)} gets {code.name}"
+        if step.api is ApiKey.CREATE_TOPICS:
+            for topic, entry in zip(step.request.topics, entries, strict=True):
+                if entry.is_accepted and all(each.name != UNCLEAN for each in topic.configs):
+                    values = [each.value for each in entry.result.configs or () if each.name == UNCLEAN]
+                    shared.unclean_default = values == ["true"] if values else shared.unclean_default
+
+
+def _asking_to_stop(step: Step) -> set[int]:
+    """Return the sender of a heartbeat that asks to be fenced or to shut down, or else no broker."""
+    is_asking = step.api is ApiKey.BROKER_HEARTBEAT and (step.request.want_fence or step.request.want_shut_down)
+    return {step.request.broker_id} if is_asking else set()

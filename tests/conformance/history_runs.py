@@ -1,0 +1,47 @@
+"""Runs the generated histories of the controller suite against pykraft."""
+
+from unittest.mock import patch
+
+import trio
+
+from pykraft.conformance.case import Option
+from pykraft.conformance.controller.histories import run as scheduling
+from pykraft.conformance.controller.histories.cases import GROUP
+from pykraft.conformance.controller.histories.generator.openings import OPENINGS
+from pykraft.conformance.controller.target import Controller, Settings
+from pykraft.conformance.report import Verdict
+from pykraft.conformance.runner import Selection, run
+from pykraft.conformance.terminal import details
+
+AUTHORIZER = {
+    "authorizer_class_name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow_everyone_if_no_acl_found": True,
+}
+
+
+def only_histories(*names):
+    """Return a context in which a run plays only the named histories, or all if none is named."""
+    return patch.object(scheduling, "OPENINGS", {name: OPENINGS[name] for name in names or OPENINGS})
+
+
+def history_results(controller, *names, release=None, **options):
+    """Run C-GEN with the named histories, and return the results by id. `options` are fields of Settings."""
+
+    async def run_group():
+        fields = {"addresses": [controller.address], "timeout_s": 30, "quiet_s": 0.01} | options
+        settings = Settings(cluster_id=controller.cluster_id, like_kafka=release, **fields)
+        selection = Selection(like_kafka=release, allowed=[Option.DISRUPTIVE] * settings.histories_fail_over)
+        return await run([GROUP], await Controller.find(settings), selection)
+
+    with only_histories(*names):
+        return {each.id: each for each in trio.run(run_group)}
+
+
+def failed_ids(results):
+    return {each.id for each in results.values() if each.verdict not in (Verdict.PASS, Verdict.SKIP)}
+
+
+def assert_no_failure(results):
+    lines = [line for case_id in sorted(failed_ids(results))[:5] for line in details(results[case_id], "")]
+    assert not lines, "\n".join(lines)
+    assert results["C-GEN-132"].verdict is Verdict.PASS
