@@ -3,7 +3,8 @@
 * Of the unfenced brokers that have answered their requests, no two lead one partition. A broker that has rejected a
   request is exempt. So are all brokers after a failover or an overflow, until each has the full metadata again. The
   stories have no unclean election.
-* In DUAL_WRITE, a reachable ZooKeeper lacks only the topics whose znodes it has rejected.
+* In DUAL_WRITE, a reachable ZooKeeper lacks only the topics whose znodes it has rejected. This is not checked while
+  the controller writes, or while it backs off after a delayed write that has outlasted an outage.
 """
 
 from collections import defaultdict
@@ -56,9 +57,10 @@ class ChecksAtRest:
                 self._report(f"two leaders: {broker_ids} for {self._story.topics[topic_id][0]}-{number}")
 
     async def _check_zookeeper(self):
-        if not self._zookeeper.is_running or self._controller.runner.driver._job is not None:
+        order, is_writing = self._story.zookeeper_order, self._controller.runner.driver._job is not None
+        if not self._zookeeper.is_running or is_writing or order.has_write_outlasted_outage:
             return
-        rejected = set(self._story.zookeeper_order.rejected_topics)
+        rejected = set(order.rejected_topics)
         with closing(self._zookeeper.connect()) as own_port:
             differences = await replace(self._controller, port=own_port).differences()
         missing = {difference.split()[1].removeprefix("topics/") for difference in differences}

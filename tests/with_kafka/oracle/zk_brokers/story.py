@@ -67,6 +67,8 @@ class Story:
             "UNSENT_PARTS_MAX": rng.choice((3, 1000, 1000)),
             "PARTITIONS_PER_STEP_MAX": rng.choice((1, 1000)),
         }
+        if like_kafka:  # Kafka's queues have no limit. After an overflow, the full metadata can be ahead of ZooKeeper.
+            self.limits = {}
         self.topics = {}
         """The name and the number of partitions of each existing topic, by its id."""
         self.topics_as_created = {}
@@ -338,7 +340,8 @@ class Story:
 
     async def _return_in_outage(self, broker):
         """Fence a broker while ZooKeeper is down, and let it return behind a change that waits for ZooKeeper."""
-        await trio.sleep(self.rng.choice((0, REST_S, REST_S)))
+        if self.rng.random() < 0.7:
+            await self._make_replicated_leader(broker)
         if self._zookeeper.is_running:
             await self._toggle_zookeeper(broker)
         for _ in range(self.rng.choice((1, 1, 2))):
@@ -351,6 +354,16 @@ class Story:
         await self._rest()
         if self.rng.random() < 0.7:
             await self._toggle_zookeeper(broker)
+
+    async def _make_replicated_leader(self, broker):
+        """Bring ZooKeeper and all brokers back, and create a topic that `broker` leads and the others can take over."""
+        if not self._zookeeper.is_running:
+            self._zookeeper.start()
+        await self._bring_all_back()
+        name, replicas = self.rng.choice(NAMES), [broker.id, *(each for each in BROKER_IDS if each != broker.id)]
+        await self._delete(name)
+        await self._write(create_topics, admin.create_topic(name, None, None, None, [replicas]), 7)
+        await self._rest()
 
     async def _flush(self, broker):
         if broker.is_running:

@@ -10,7 +10,7 @@ migration driver's state.
 from dataclasses import dataclass
 
 from pykraft.protocol.uuids import uuid_to_text
-from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.errors import ConnectionLossError, ZkCode
 from pykraft.zookeeper.paths import topic_of
 from pykraft.zookeeper.port import failed_index
 from tests.migration.migrating_controller import content
@@ -40,6 +40,8 @@ class ZooKeeperOrder:
         self._waiting = []
         self.rejected_topics = {}
         """The topics whose write ZooKeeper has rejected since `/migration` got its offset, each with that offset."""
+        self.has_write_outlasted_outage = False
+        """Whether the controller's last write was so slow that it failed only after ZooKeeper's return."""
 
     def watch(self, port):
         """Wrap the controller's ZooKeeper client `port` to observe the responses to its reads and writes."""
@@ -47,7 +49,12 @@ class ZooKeeperOrder:
         def observed(send, *, is_write):
             async def send_and_observe(operations):
                 sent_after = list(self._waiting)
-                results = await send(operations)
+                self.has_write_outlasted_outage &= not is_write
+                try:
+                    results = await send(operations)
+                except ConnectionLossError:
+                    self.has_write_outlasted_outage |= is_write and self._zookeeper.is_running
+                    raise
                 for replica in sent_after:
                     replica.has_response = True
                 if is_write and (index := failed_index(results)) is not None and results[index].code is ZkCode.NO_AUTH:
