@@ -36,15 +36,14 @@ _ENDLESS_SYNC: Final = (
 )
 
 
-def replay_hazards(image: MetadataImage, delta: SingleDelta, metadata_level_max: int) -> list[Finding]:
+def replay_hazards(image: MetadataImage, delta: SingleDelta, *, are_nodes_old: bool = False) -> list[Finding]:
     """Return the configs and credentials that Kafka's bug `replayed-log` would get wrong, with their repairs.
 
-    `metadata_level_max` is the highest metadata.version that the active controller supports. The log does not show the
-    release of a ZooKeeper-mode broker, so the configs are only a warning if that controller is too old for the bug.
+    `are_nodes_old` means that the controller and all brokers predate the stale configs, which are then only a warning.
     """
     has_zk_broker = any(broker.is_migrating_zk_broker for broker in image.brokers.values())
     severity = Severity.BLOCKER if has_zk_broker else Severity.WARNING
-    config_severity = severity if metadata_level_max >= STALE_CONFIGS_SINCE else Severity.WARNING
+    config_severity = Severity.WARNING if are_nodes_old else severity
     found = [*_lost_users(image, delta, severity)]
     for topic, keys in sorted(delta.stale_configs.items()):
         key_list = one_line(listed(sorted(keys)))

@@ -48,7 +48,10 @@ def repair_by_hand(repairs: Sequence[str]) -> str:
     """Return a sentence, with a leading full stop, that lists the repairs of znodes; empty if there are none."""
     if not repairs:
         return ""
-    return f". Kafka's controller cannot repair some znodes, so use zookeeper-shell to {'; '.join(repairs)}"
+    return (
+        ". The sync of Kafka's controller does not repair the following znodes. Wait while the controller is catching"
+        f" up. If `pykraft zk diff` then still lists them, use zookeeper-shell to {'; '.join(repairs)}"
+    )
 
 
 def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: Iterable[int], last: int | None) -> Steps:

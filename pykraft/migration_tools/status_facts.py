@@ -28,8 +28,9 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.broker_releases import are_all_before_3_8
 from pykraft.migration_tools.findings import Acceptances, Finding
-from pykraft.migration_tools.hazards import replay_hazards, stuck_replicas, unstorable_metadata
+from pykraft.migration_tools.hazards import STALE_CONFIGS_SINCE, replay_hazards, stuck_replicas, unstorable_metadata
 from pykraft.migration_tools.idle_writes import IDLE_WRITES_SINCE, RECORDS_IN_FLIGHT_MAX
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.live_comparison import BusyZnodes, NoAuthTolerantClient
@@ -168,7 +169,13 @@ async def with_hazards(
         if log.hides_deletions:
             report("reading the metadata log since the copy, to find deleted topics and users")
         image = await log.read_deletions()
-        found += replay_hazards(image, log.delta, log.metadata_level_max)
+        are_nodes_old = False
+        if (
+            log.metadata_level_max < STALE_CONFIGS_SINCE
+            and log.delta.stale_configs.keys() & image.topics_by_name.keys()
+        ):
+            are_nodes_old = await are_all_before_3_8(image.brokers.values(), BROKER_TIMEOUT_S)
+        found += replay_hazards(image, log.delta, are_nodes_old=are_nodes_old)
         if facts.has_kafkas_problems:
             found += stuck_replicas(image, log.delta)
     if facts.has_kafkas_problems:

@@ -1,7 +1,6 @@
 """Builds metadata logs of dual write in which topics, configs and SCRAM users come and go."""
 
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ResourceType
 from pykraft.migration_tools.hazards import replay_hazards
 from pykraft.migration_tools.single_delta import SingleDelta
@@ -41,6 +40,6 @@ class History:
     def delete_user(self, user, mechanism=1):
         self.add(RemoveUserScramCredentialRecord(user, mechanism))
 
-    def findings(self, level=MetadataVersion.IBP_3_9_IV0):
+    def findings(self, **options):
         """Return the severity of each finding about Kafka's replay, by id."""
-        return {each.id: each.severity for each in replay_hazards(self.image, self.delta, level)}
+        return {each.id: each.severity for each in replay_hazards(self.image, self.delta, **options)}

@@ -30,7 +30,7 @@ def test_a_recreated_topic_is_only_a_warning_once_no_broker_is_in_zookeeper_mode
 
 def test_the_repair_of_a_recreated_topic_says_how_to_recognise_an_old_value_that_already_applies():
     recreate(history := History(), "orders")
-    (finding,) = replay_hazards(history.image, history.delta, 99)
+    (finding,) = replay_hazards(history.image, history.delta)
     assert "DYNAMIC_TOPIC_CONFIG" in finding.remedy
 
 
@@ -81,5 +81,5 @@ def test_many_findings_are_shortened_and_none_shows_the_deleted_topics_value():
     history = History()
     for number in range(25):
         recreate(history, f"topic-{number}")
-    texts = shortened(replay_hazards(history.image, history.delta, 99))
+    texts = shortened(replay_hazards(history.image, history.delta))
     assert (len(texts), "15 further" in texts[-1], "12345" in str(texts)) == (11, True, False)

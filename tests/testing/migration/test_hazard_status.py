@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.migration_tools import leaders_log
+from pykraft.migration_tools import leaders_log, status_facts
 from pykraft.migration_tools.orchestrator import checks
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.server import snapshots
@@ -76,6 +76,13 @@ def test_the_status_names_a_rejected_znode_and_warns_of_a_failover_before_its_re
     text = status(m, *STRICT)["dual-write"]["detail"]
     closed.times = 0
     assert text.index("/config/topics/orders") < text.index("rejects") < text.index("restart the active controller")
+
+
+def test_a_recreated_topic_blocks_under_an_old_controller_unless_the_brokers_are_old_too(migrated, status):
+    recreate(m := migrated("dual-write", release="3.7", controller_release="3.7"))
+    for are_old, verdict in (False, "blocked"), (True, "on track"):
+        with mock.patch.object(status_facts, "are_all_before_3_8", return_value=are_old):
+            assert status(m, *STRICT)["verdict"] == verdict
 
 
 def test_deleted_records_give_a_warning_and_leave_the_verdict_on_track(migrated, status, monkeypatch):

@@ -94,7 +94,7 @@ def mistakes(image, kafkas):
 @pytest.mark.reaches("a recreated topic blocks", "a deleted user blocks", "a deleted user does no harm")
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=["3.7.2", "3.8.1"]))
 def test_a_history_blocks_exactly_if_kafka_replays_it_wrongly_and_the_advised_repair_ends_that(version):
-    level = Release.from_text(version).metadata_versions[-1]
+    is_old = Release.from_text(version).metadata_versions[-1] < STALE_CONFIGS_SINCE
     drawn, repaired = ([draw(Random(seed)) for seed in seeds(1_000, nightly=10_000)] for _ in range(2))
     for history, _ in repaired:
         repair(history)
@@ -102,9 +102,13 @@ def test_a_history_blocks_exactly_if_kafka_replays_it_wrongly_and_the_advised_re
     results = replayed_by_kafka(version, drawn + repaired)
     assert results[len(drawn) :] == [({}, set())] * len(repaired)
     for (history, _), (wrong_keys, wrong_mechanisms) in zip(drawn, results, strict=False):
-        blocked = {id_.split(":")[2] for id_, severity in history.findings(level).items() if severity == "blocker"}
+        blocked = {
+            id_.split(":")[2]
+            for id_, severity in history.findings(are_nodes_old=is_old).items()
+            if severity == "blocker"
+        }
         assert blocked == (wrong_keys.keys() & history.image.topics_by_name.keys()) | wrong_mechanisms
-        assert wrong_keys == (history.delta.stale_configs if level >= STALE_CONFIGS_SINCE else {})
+        assert wrong_keys == ({} if is_old else history.delta.stale_configs)
         reached("a recreated topic blocks", any(id_.startswith("replayed-log:topic") for id_ in history.findings()))
         reached("a deleted user blocks", bool(wrong_mechanisms))
         reached(
