@@ -4,6 +4,7 @@ import json
 import shlex
 
 import pytest
+import trio
 from msgspec.structs import replace
 
 import pykraft.testing
@@ -96,8 +97,15 @@ def test_static_settings_that_differ_from_the_defaults_are_no_failure():
 
 
 @pytest.mark.parametrize(("flags", "votes"), [([], 0), (["--disruptive"], 1), (["--disruptive", "--skip=C-GEN-14"], 0)])
-def test_the_histories_continue_across_one_failover_only_with_the_disruptive_flag(controller, flags, votes):
+def test_the_histories_continue_across_one_failover_only_with_the_disruptive_flag(
+    controller, monkeypatch, flags, votes
+):
+    # A single voter of pykraft ignores the Vote, so the failover is a restart.
+    monkeypatch.setattr(trio, "run_process", lambda *_, **__: trio.to_thread.run_sync(controller.restart))
     command = ["conformance", "controller", "--bootstrap-controller", controller.address, "--timeout", "30"]
+    command += "--restart-command", "restart"
+    epoch = controller.leader_epoch
     with only_histories("shutdowns"):
         assert main.main([*command, "--case", "C-GEN", "--release", "3.9", *flags]) == 0
     assert len(controller.requests("Vote")) == votes
+    assert (controller.leader_epoch > epoch) == bool(votes)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pykraft.conformance.controller.brokers import UNUSED_PORT
 from pykraft.conformance.controller.histories.generator.history import UNKNOWN_PARTITION, History, Partition
 from pykraft.conformance.controller.target import LOG_DIRS_SINCE_VERSION
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.image.model import DIRECTORY_LOST, BrokerRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -25,6 +25,11 @@ OFFLINE_DIRS_SINCE_VERSION: Final = 1
 HEARTBEATS_MAX: Final = 4
 """The most heartbeats with which a broker asks for the same change of its state."""
 UNKNOWN_LEVEL: Final = 30_000
+_FORGETFUL_LEVELS: Final = range(MetadataVersion.IBP_3_6_IV0, MetadataVersion.IBP_3_9_IV0)
+"""The highest metadata.version of Kafka 3.6 to 3.8, which forget a fenced incarnation even if they reject the next one.
+
+Their leader would resign if the old incarnation went on, so a valid registration follows the rejected one.
+"""
 
 
 async def register(history: History, broker_id: int, *, is_clean: bool = False, **fields: Any) -> Any:
@@ -212,7 +217,11 @@ async def any_registration(history: History) -> None:
         {"features": [*others, Feature(FEATURE_NAME, UNKNOWN_LEVEL, UNKNOWN_LEVEL)]},
         {"log_dirs": [history.own.directory(broker_id, 0), *taken[:1]]} if taken else {},
     ]
-    await register(history, broker_id, **history.deal("registration", variants))
+    mistake = history.deal("registration", variants)
+    await register(history, broker_id, **mistake)
+    newest = max(each.max_supported_version for each in history.features if each.name == FEATURE_NAME)
+    if mistake and broker_id in stopped and newest in _FORGETFUL_LEVELS:
+        await register(history, broker_id)
 
 
 async def any_unregistration(history: History) -> None:
