@@ -47,7 +47,13 @@ def _totals(results: Iterable[Result]) -> dict[str, str]:
 
 def _add_outcome(case: ET.Element, result: Result, cause: str | None) -> None:
     rows = differences(result)
-    facts = {"while": result.step, "cause": cause, "source": f"{result.source} (Kafka)", "rerun": result.rerun}
+    facts = {
+        "while": result.step,
+        "reason": result.reason,
+        "cause": cause,
+        "source": f"{result.source} (Kafka)",
+        "rerun": result.rerun,
+    }
     lines = [*map("".join, table(rows) if rows else ()), *(f"{name}: {fact}" for name, fact in facts.items() if fact)]
     comparison = "\n".join([*(result.sequence or ()), *lines])
     match result.verdict:

@@ -94,7 +94,8 @@ async def run_suite(
 
     def again(case_id: str) -> str:
         needs = next(group.rerun_needs for group in groups for case in group if case.id == case_id)
-        return command(replace(selection, run=[case_id], skip=[]), "-v") + (f"  # needs {needs}" if needs else "")
+        # --skip stays, because it can keep a failover out of a run that several cases share.
+        return command(replace(selection, run=[case_id]), "-v") + (f"  # needs {needs}" if needs else "")
 
     progress = Progress(sys.stderr, sum(selection.includes(case) for group in groups for case in group))
     began_ms, begun_s, results = real_time.time_ms(), trio.current_time(), progress.results

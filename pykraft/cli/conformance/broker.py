@@ -14,7 +14,7 @@ import trio
 
 from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
 from pykraft.cli.common import UsageError, alias, in_trio, say
-from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, selection
+from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, output, selection
 from pykraft.conformance import broker, zk_broker
 from pykraft.conformance.broker.process import NAMES, AttachedProcess, BrokerProcess, CommandProcess
 from pykraft.conformance.broker.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, Broker, Settings
@@ -80,7 +80,8 @@ async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Grou
             zookeeper=options.zookeeper,
         )
         async with kind.started(settings) as target:
-            arguments = [*mode, *given(options, "--stop-command"), *start]
+            waits = changed(options, {"--timeout": RESPONSE_TIMEOUT_S, "--quiet-period": QUIET_PERIOD_S})
+            arguments = [*mode, *given(options, "--stop-command"), *waits, *start]
             return await run_suite(groups, target, selected, results, arguments)
 
 

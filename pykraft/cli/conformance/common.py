@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -128,9 +128,18 @@ def _paint(lines: Iterable[Line]) -> None:
 
 def given(options: argparse.Namespace, *flags: str) -> list[str]:
     """Convert the `flags` that are set back into command-line arguments, to build a command that repeats the run."""
-    values = {flag: getattr(options, flag.removeprefix("--").replace("-", "_")) for flag in flags}
+    values = {flag: _value(options, flag) for flag in flags}
     arguments: list[str] = []
     for flag, value in values.items():
         if value is not None:
             arguments += flag, ",".join(value) if isinstance(value, list) else str(value)
     return arguments
+
+
+def changed(options: argparse.Namespace, defaults: Mapping[str, float]) -> list[str]:
+    """Convert the flags whose values differ from their `defaults` back into command-line arguments."""
+    return given(options, *(flag for flag, default in defaults.items() if _value(options, flag) != default))
+
+
+def _value(options: argparse.Namespace, flag: str) -> object:
+    return getattr(options, flag.removeprefix("--").replace("-", "_"))

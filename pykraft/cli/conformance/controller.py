@@ -11,7 +11,7 @@ import trio
 
 from pykraft.cli.cluster_common import addresses
 from pykraft.cli.common import alias, client_security, command_config_option
-from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, seconds, selection
+from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, output, seconds, selection
 from pykraft.cli.termination import terminated_as_interrupted
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.histories.cases import FAILOVER_CASE
@@ -125,4 +125,6 @@ async def _test_controller(options: argparse.Namespace) -> int:
         "--zookeeper",
         "--seed",
     )
-    return await run_suite(groups(), await Controller.find(settings), selected, results, given(options, *flags))
+    waits = {"--timeout": RESPONSE_TIMEOUT_S, "--quiet-period": QUIET_PERIOD_S, "--session-timeout": SESSION_S}
+    arguments = [*given(options, *flags), *changed(options, waits)]
+    return await run_suite(groups(), await Controller.find(settings), selected, results, arguments)
