@@ -30,6 +30,8 @@ SUITE: Final = "7"
 FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
 REPORT_BYTES_MAX: Final = 128 * MIB
+INCONCLUSIVE: Final = "inconclusive"
+"""The first word of the reason of a case that is skipped because its failure could not be confirmed."""
 CONNECT: Final = "connect"
 """The key under which `Result.stops` lists the client libraries that cannot connect at all."""
 
@@ -224,6 +226,10 @@ def reason(result: Result) -> str:
     if stored == applicable(result.since, result.until):
         return f"only for {releases(result)}"
     return f"needs {stored.replace('--like-kafka', '--release')}" if re.fullmatch(r"--[\w-]+", stored) else stored
+
+
+def is_inconclusive(result: Result) -> bool:
+    return result.verdict is Verdict.SKIP and reason(result).startswith(INCONCLUSIVE)
 
 
 def releases(result: Result) -> str:

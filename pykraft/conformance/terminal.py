@@ -14,7 +14,19 @@ from pykraft.common.wording import counted, inflected
 from pykraft.conformance.abilities import heading_of, without_combined
 from pykraft.conformance.case import Case, Group, Level
 from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency, missing_apis
-from pykraft.conformance.report import CONNECT, Cause, CauseKind, Report, Result, Target, Verdict, differences, reason
+from pykraft.conformance.report import (
+    CONNECT,
+    INCONCLUSIVE,
+    Cause,
+    CauseKind,
+    Report,
+    Result,
+    Target,
+    Verdict,
+    differences,
+    is_inconclusive,
+    reason,
+)
 from pykraft.conformance.rows import table
 from pykraft.conformance.runner import Watcher
 from pykraft.conformance.transcript import text_lines
@@ -209,7 +221,7 @@ def _groups(report: Report, *, verbose: bool) -> Iterator[Line]:
         yield [(f"{f'{group} {report.groups[group]}':<48}", ""), (f"{seconds:6.1f} s  ", "quiet"), *_counts(results)]
         for result in results:
             is_partial_pass = result.verdict is Verdict.PASS and result.reason is not None
-            if is_partial_pass or (verbose and result.verdict not in _IN_FULL):
+            if is_partial_pass or is_inconclusive(result) or (verbose and result.verdict not in _IN_FULL):
                 yield _brief(result)
 
 
@@ -245,9 +257,11 @@ def _summary(report: Report) -> Iterator[Line]:
         yield [("Fix first: ", "title"), (_most_urgent_first(report)[0].title, "")]
     for number, line in enumerate(_wrapped(missing_apis(report.cases))):
         yield [(f"{'' if number else 'Missing:':<11}", "title"), (line, "")]
-    skipped = [each for each in report.cases if each.verdict is Verdict.SKIP]
+    inconclusive = sum(map(is_inconclusive, report.cases))
+    skipped = [each for each in report.cases if each.verdict is Verdict.SKIP and not is_inconclusive(each)]
     reasons = Counter("needs a missing API" if each.missing else reason(each) for each in skipped)
-    shown = [f"{why}: {count}" for why, count in reasons.most_common(REASONS_MAX)]
+    shown = [f"{INCONCLUSIVE}: {inconclusive}"] if inconclusive else []
+    shown += [f"{why}: {count}" for why, count in reasons.most_common(REASONS_MAX)]
     shown += ["…"] * (len(reasons) > REASONS_MAX)
     why = f" ({'; '.join(shown)})" if shown else ""
     yield [

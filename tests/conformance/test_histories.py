@@ -71,8 +71,9 @@ def test_a_target_without_some_apis_is_tested_with_the_others_and_unreached_case
 
 
 def test_a_request_that_times_out_may_or_may_not_have_taken_effect(controller):
-    controller.on("BrokerHeartbeat", every=5, times=None, change={"error_code": "REQUEST_TIMED_OUT"})
-    controller.on("AlterPartition", every=3, times=None, error="REQUEST_TIMED_OUT")
+    # The faults end before the last repetition, where they could hit the same step by chance.
+    controller.on("BrokerHeartbeat", every=5, times=5, change={"error_code": "REQUEST_TIMED_OUT"})
+    controller.on("AlterPartition", every=3, times=2, error="REQUEST_TIMED_OUT")
     controller.on("CreateTopics", nth=2, close=True)
     assert_no_failure(history_results(controller, "recovery", release=RELEASE))
 

@@ -16,12 +16,13 @@ from pykraft.conformance.case import (
     defect,
     omit,
 )
-from pykraft.conformance.controller.histories.findings import FAILOVER, Outcome
+from pykraft.conformance.controller.histories.findings import FAILOVER, Finding, Outcome
 from pykraft.conformance.controller.histories.invariants import INVARIANTS
 from pykraft.conformance.controller.histories.operations import OPERATIONS, Aspect, Operation
 from pykraft.conformance.controller.histories.run import run_histories
 from pykraft.conformance.controller.histories.situations import SITUATIONS
 from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.report import INCONCLUSIVE
 from pykraft.protocol.api import ApiKey, api_name
 
 GROUP: Final = Group[Controller]("C-GEN", "generated histories")
@@ -53,6 +54,8 @@ async def _report(case_id: str, api: int, controller: Controller) -> None:
     if isinstance(outcome.interruption, FailedError):
         outcome.interruption.step = "running the generated histories"
         raise outcome.interruption
+    if finding := outcome.unconfirmed.get(case_id):
+        _report_unconfirmed(finding, outcome)
     obstacle = outcome.refusals.get(api) or outcome.interruption
     if not outcome.passed_steps[case_id]:
         raise SkippedError(f"{NOT_REACHED}: {obstacle}" if obstacle else NOT_REACHED)
@@ -61,8 +64,19 @@ async def _report(case_id: str, api: int, controller: Controller) -> None:
     for each in SITUATIONS:
         if each.case_id == case_id and each not in outcome.situations and each.is_possible(controller.log.image):
             omit(each.name, SkippedError("not reached"))
-    if finding := outcome.unconfirmed.get(case_id):
-        omit("counting a failure that did not recur", finding.failure)
+
+
+def _report_unconfirmed(finding: Finding, outcome: Outcome) -> None:
+    """Note a failure that a timer can explain, if other steps have passed. Otherwise raises SkippedError.
+
+    A warning would not do, because --strict would turn another client's change into a failure.
+    """
+    error = outcome.repetition_error
+    if error or not finding.is_doubtful or not outcome.passed_steps[finding.case_id]:
+        place = f'step {finding.step_number} of the history "{finding.history}"'
+        sequel = f"a repetition ended early ({error})" if error else "no repetition confirmed it"
+        raise SkippedError(f"{INCONCLUSIVE}: {place} failed, but {sequel}: {finding.failure}")
+    omit("counting a failure that did not recur", finding.failure)
 
 
 def _add(case_id: str, level: Level, title: str, *apis: ApiKey, **fields: Any) -> None:

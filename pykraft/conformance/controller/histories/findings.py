@@ -56,6 +56,8 @@ class Outcome:
     """Why the histories stopped sending an API, by its key."""
     interruption: FailedError | SkippedError | None = None
     """Why a history ended early, if one did."""
+    repetition_error: FailedError | SkippedError | None = None
+    """Why a repetition ended early, if one did."""
     failover_error: FailedError | SkippedError | None = None
 
 

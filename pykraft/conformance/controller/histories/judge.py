@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from pykraft.conformance.controller.effects import NOT_FENCED, effect_of
@@ -77,13 +78,17 @@ def fenced_brokers(step: Step) -> set[int]:
     return {each for each in step.own.broker_ids if (NOT_FENCED, each) in effects}
 
 
+def _partition_of(step: Step, record: PartitionChangeRecord) -> Subject:
+    return Subject("partition", (step.before.name_of(record.topic_id), record.partition_id))
+
+
 def possibly_timed_elections(step: Step) -> set[Subject]:
     """Return the partitions with a record that looks like a periodic election, or one that another client asked for."""
     found, states = set(), dict(step.before.partitions)
     for record in step.records:
         if not isinstance(record, PartitionChangeRecord):
             continue
-        subject = Subject("partition", (step.before.name_of(record.topic_id), record.partition_id))
+        subject = _partition_of(step, record)
         if (old := states.get(subject)) is None:
             continue
         states[subject] = merge_partition(old, record)
@@ -92,3 +97,17 @@ def possibly_timed_elections(step: Step) -> set[Subject]:
         if is_due and step.before.can_lead(old, record.leader):
             found.add(subject)
     return found
+
+
+def forbidden_elections(step: Step, verdicts: Mapping[str, Sequence[Check]]) -> dict[str, list[Check]]:
+    """Return the failed checks of invariants that an election has broken by itself, by the case's id.
+
+    A correct timer keeps the invariants too. It can only seem to break one if the same step changes a broker, or
+    changes the partition a second time.
+    """
+    if any(each.kind == "broker" for each in step.changed) or fenced_brokers(step):
+        return {}
+    changes = Counter(_partition_of(step, each) for each in step.records if isinstance(each, PartitionChangeRecord))
+    elected = {each for each in possibly_timed_elections(step) if changes[each] == 1}
+    failed = {rule.id: [each for each in verdicts.get(rule.id, ()) if each.subject in elected] for rule in INVARIANTS}
+    return {case_id: checks for case_id, checks in failed.items() if checks}

@@ -25,7 +25,12 @@ from pykraft.conformance.controller.histories.generator.configs import (
     UNCLEAN,
 )
 from pykraft.conformance.controller.histories.generator.history import History, Resources
-from pykraft.conformance.controller.histories.judge import fenced_brokers, judge, possibly_timed_elections
+from pykraft.conformance.controller.histories.judge import (
+    fenced_brokers,
+    forbidden_elections,
+    judge,
+    possibly_timed_elections,
+)
 from pykraft.conformance.controller.histories.operations import Aspect, operation_of
 from pykraft.conformance.controller.histories.prediction import Prediction, Rejection
 from pykraft.conformance.controller.histories.shutdowns import Shutdowns
@@ -40,6 +45,7 @@ from pykraft.conformance.wire import unanswered
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import (
     ResourceType,
+    ZkMigrationState,
 )
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
@@ -50,6 +56,9 @@ SESSION_WAITS_MAX: Final = 3
 PROGRESS_STEPS: Final = 20
 FINDINGS_MAX: Final = 5
 """The most findings that one history keeps for a case."""
+SLOW_HEARTBEAT_S: Final = 0.1
+"""A heartbeat that took this long may really have timed out, because Kafka gives heartbeats a short deadline."""
+_INDEFINITE: Final = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 _SWITCHED_OFF: Final = (ErrorCode.SECURITY_DISABLED, ErrorCode.TOPIC_DELETION_DISABLED)
 
 
@@ -66,8 +75,16 @@ class Shared:
     unclean_default: bool | None = None
     lost_in_a_row: Counter[int] = field(default_factory=Counter)
     """For each API, how many of its latest requests had no definite result."""
+    suspected_apis: set[int] = field(default_factory=set)
+    """The APIs with a finding about a request that had no definite result."""
     not_late: set[str] = field(default_factory=set)
     """The cases with a failure that was still there after the quiet period."""
+
+    def resume_suspected_apis(self) -> None:
+        """Let a repetition send the suspected APIs that the histories have given up, so that a failure can recur."""
+        for key in self.suspected_apis:
+            if self.lost_in_a_row.pop(key, 0) >= UNANSWERED_MAX:
+                del self.outcome.refusals[key]
 
     async def read_log(self) -> list[Message]:
         """Return the new records, from a new leader if necessary. Raises FailedError, SkippedError, OSError."""
@@ -164,6 +181,7 @@ class JudgingReceiver:
         self.sent_apis.add(key)
         before, epoch, sent_s = self.state, shared.controller.log.leader_epoch, trio.current_time()
         response, breakdown = await self._exchange(request, version)
+        took_s = trio.current_time() - sent_s
         records = await self.catch_up()
         step = Step(
             self._own,
@@ -187,7 +205,7 @@ class JudgingReceiver:
             for each in entries
         )
         if breakdown or is_lost:
-            await self._note_lost(step, entries, breakdown)
+            await self._note_lost(step, entries, breakdown, took_s)
             return None
         release = self.client.settings.like_kafka
         prediction = Prediction(release, self.client.is_migrating, shared.shutdowns) if release and is_direct else None
@@ -204,12 +222,16 @@ class JudgingReceiver:
             breakdown = None
         return Rejection(ErrorCode.REQUEST_TIMED_OUT), breakdown
 
-    async def _note_lost(self, step: Step, entries: Sequence[Entry], breakdown: str | None) -> None:
+    async def _note_lost(self, step: Step, entries: Sequence[Entry], breakdown: str | None, took_s: float) -> None:
         """Go on after a request that may or may not have taken effect."""
         shared = self._shared
         if breakdown:
-            check = Check(entries[0].subject, "result", "a response of the same leader", breakdown, holds=False)
-            self._note_failure(operation_of(step, entries).case_id(Aspect.DECISION), step, [check], is_doubtful=True)
+            checks = [Check(entries[0].subject, "result", "a response of the same leader", breakdown, holds=False)]
+        else:
+            checks = self._unfounded_errors(step, entries, took_s)
+        if checks:
+            shared.suspected_apis.add(step.api)
+            self._note_failure(operation_of(step, entries).case_id(Aspect.DECISION), step, checks, is_doubtful=True)
         shared.lost_in_a_row[step.api] += 1
         if shared.lost_in_a_row[step.api] == UNANSWERED_MAX:
             shared.outcome.refusals[step.api] = f"{api_name(step.api)} gets no definite result"
@@ -219,11 +241,25 @@ class JudgingReceiver:
         if not step.before.differences(self.state):
             self._unsettled.update(subject for each in entries for subject in (each.subject, *each.scope))
 
+    def _unfounded_errors(self, step: Step, entries: Sequence[Entry], took_s: float) -> list[Check]:
+        """Return a failed check for each valid entry to which a leader gave no definite result, for no known reason."""
+        is_unanswered = isinstance(step.response, Rejection)
+        is_overloaded = step.api is ApiKey.BROKER_HEARTBEAT and took_s >= SLOW_HEARTBEAT_S
+        awaits_migration = self._shared.controller.log.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
+        if is_unanswered or is_overloaded or awaits_migration:
+            return []
+        return [
+            Check(each.subject, "errorCode", ErrorCode.NONE, each.code, holds=False)
+            for each in entries
+            if each.code in _INDEFINITE and each.problem is None and not each.is_optional
+        ]
+
     async def _judge(self, step: Step, entries: Sequence[Entry], prediction: Prediction | None) -> Step:
         """Judge a step, and return it with the records that came late."""
         shared, verdicts = self._shared, judge(step, entries, prediction)
+        forbidden = forbidden_elections(step, verdicts) if self._unsettled.isdisjoint(step.changed) else {}
         if any(verdicts.values()) and self._is_disturbed(step, entries):
-            return step
+            verdicts = forbidden
         if any(checks and case_id not in shared.not_late for case_id, checks in verdicts.items()):
             await trio.sleep(self.client.settings.quiet_s)  # A controller may elect after it has responded.
             late = await self.catch_up()
@@ -232,7 +268,9 @@ class JudgingReceiver:
             verdicts = {case_id: checks if again.get(case_id) else [] for case_id, checks in verdicts.items()}
             shared.not_late.update(case_id for case_id, checks in verdicts.items() if checks)
         for case_id, checks in verdicts.items():
-            if checks:
+            if checks and case_id in forbidden:
+                self._note_failure(case_id, step, forbidden[case_id], is_doubtful=False)
+            elif checks:
                 is_doubtful = bool(fenced_brokers(step) - _asking_to_stop(step) or possibly_timed_elections(step))
                 self._note_failure(case_id, step, checks, is_doubtful=is_doubtful)
             else:

@@ -153,20 +153,24 @@ async def run_histories(controller: Controller) -> Outcome:
     await controller.log.read()
     outcome, fails_over = shared.outcome, controller.settings.histories_fail_over
     suspected = await _Round(shared, list(OPENINGS), fails_over=fails_over).run(RUN_S_MAX / 2)
-    interruption = outcome.interruption
+    interruption, refusals = outcome.interruption, dict(outcome.refusals)
     repeated: list[Finding] = []
     for attempt in range(REPETITIONS):
         # One history is usually enough to confirm a case, so the first attempt leaves out the others.
         clearest = {each.case_id: each for each in suspected[::-1] if not each.is_doubtful and not attempt}
         names = {clearest.get(each.case_id, each).history for each in suspected}
         outcome.interruption = None
+        shared.resume_suspected_apis()
         repetition = _Round(shared, [name for name in OPENINGS if name in names], fails_over=fails_over)
         repeated += await repetition.run(RUN_S_MAX / 2 / REPETITIONS)
         for finding in suspected:
             if finding.is_confirmed_by(repeated):
                 outcome.confirmed.setdefault(finding.case_id, finding)
         suspected = [each for each in suspected if each.case_id not in outcome.confirmed]
-        interruption = interruption or outcome.interruption
-    outcome.interruption = interruption
-    outcome.unconfirmed = {each.case_id: each for each in suspected[::-1]}
+        outcome.repetition_error = outcome.repetition_error or outcome.interruption
+    outcome.interruption = interruption or outcome.repetition_error
+    outcome.refusals |= refusals
+    clear = [each for each in (*suspected, *repeated) if not each.is_doubtful and each.case_id not in outcome.confirmed]
+    for finding in (*clear, *suspected):
+        outcome.unconfirmed.setdefault(finding.case_id, finding)
     return outcome
