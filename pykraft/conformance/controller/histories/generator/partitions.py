@@ -161,9 +161,9 @@ async def any_invalid_isr_change(history: History) -> None:
     if not (proposals := _any_proposals(history)):
         return
     state = proposals[0].state
-    strangers = [each for each in history.own.broker_ids if each not in state.replicas]
+    non_replicas = [each for each in history.own.broker_ids if each not in state.replicas]
     followers = tuple(each for each in online_replicas(history, state) if each != state.leader)
-    other = history.rng.choice([*followers, *strangers] or [state.leader])
+    other = history.rng.choice([*followers, *non_replicas] or [state.leader])
     wrong_states = [
         replace(state, leader_epoch=state.leader_epoch - 1),
         replace(state, leader_epoch=state.leader_epoch + 1),
@@ -171,7 +171,7 @@ async def any_invalid_isr_change(history: History) -> None:
         replace(state, partition_epoch=state.partition_epoch + 1),
         replace(state, isr=followers),
         replace(state, isr=()),
-        replace(state, isr=(*state.isr, *strangers[:1])),
+        replace(state, isr=(*state.isr, *non_replicas[:1])),
         replace(state, isr=(*state.isr, state.leader)),
         replace(state, isr=(state.leader,), leader_recovery_state=LeaderRecoveryState.RECOVERING.value),
     ]
