@@ -219,8 +219,9 @@ class ShutDown(Outage, frozen=True):
 
 
 class PowerOff(Outage, frozen=True, kw_only=True):
-    """Like `kill`, but the broker also loses its unflushed records: those written since it started, unless it has
-    compacted them.
+    """Like `kill`, but the broker also loses its unflushed records.
+
+    These are the records written since it started, unless it has compacted them.
     """
 
     sentence = "{subject} loses power"
@@ -240,8 +241,9 @@ class Start(Comeback, frozen=True):
 
 
 class RollingRestart(Fault, frozen=True, kw_only=True):
-    """The brokers restart one by one, each after the previous one has rejoined its ISRs. With `release`, this is a
-    rolling upgrade.
+    """The brokers restart one by one, each after the previous one has rejoined its ISRs.
+
+    With `release`, this is a rolling upgrade.
     """
 
     sentence = "each broker restarts in turn"
@@ -333,8 +335,10 @@ class StaleMetadata(Condition, frozen=True):
 
 
 class EmptyMetadata(Condition, frozen=True):
-    """The broker's Metadata responses have no brokers and no topics, as those of a ZooKeeper-mode broker that has just
-    started."""
+    """The broker's Metadata responses have no brokers and no topics.
+
+    A ZooKeeper-mode broker responds like this when it has just started.
+    """
 
     sentence = "{subject} has empty metadata"
     without_effect = NoEffect.NO_METADATA_REQUEST
@@ -354,9 +358,10 @@ class CloseIdleConnections(Condition, frozen=True, kw_only=True):
 
 
 class ExpireSessions(Condition, frozen=True, kw_only=True):
-    """SASL sessions expire, as with a short `connections.max.reauth.ms`. Existing connections are closed once. A new
-    connection is closed at its first request after its session expires, unless the client has re-authenticated
-    (KIP-368).
+    """SASL sessions expire, as with a short `connections.max.reauth.ms`.
+
+    Existing connections are closed once. A new connection is closed at its first request after its session expires,
+    unless the client has re-authenticated (KIP-368).
     """
 
     sentence = "SASL sessions at {subject} expire after {session_s:g} s"

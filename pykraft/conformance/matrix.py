@@ -76,8 +76,7 @@ class Matrix:
         return not Row(row.case, [row.results[number] for number in self._own]).is_same
 
     def markdown(self, *, brief: bool = False) -> str:
-        """Render the matrix as Markdown: pass counts for each group, then details of the cases that did not always
-        pass.
+        """Render the matrix as Markdown: pass counts per group, then details of the cases that did not always pass.
 
         With `brief`, a row of totals replaces the groups that passed in every report, and there is no legend.
         """

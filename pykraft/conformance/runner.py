@@ -173,8 +173,9 @@ class Watcher:
         """Report that the target's process has ended by itself."""
 
     def discarded(self, note: str) -> None:
-        """Report that a case's failure is ignored, because a retry gave another verdict. `note` says why it was
-        retried.
+        """Report that a case's failure is ignored, because a retry gave another verdict.
+
+        `note` says why the case was retried.
         """
 
 

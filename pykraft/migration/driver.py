@@ -379,9 +379,7 @@ class MigrationDriver:
             self._start(job)
 
     def _adopt_offset_of_the_log(self, image: MetadataImage) -> None:
-        """Take the migration offset from the image, if the initial copy is committed but
-        `/migration` lacks its offset.
-        """
+        """Take the offset from the image, if the initial copy is committed but `/migration` lacks its offset."""
         if not self.leadership.initial_migration_complete:
             self.leadership = self.leadership.with_offset(image.offset, image.epoch)
 
@@ -392,9 +390,7 @@ class MigrationDriver:
         return not self._differences.as_kafka(Difference.OLDER_LOG)
 
     def _guard(self, difference: Difference, subject: str, reason: str | None) -> str | None:
-        """Return the failure `reason` of a check that only pykraft makes, or None if `like_kafka`
-        disables the check.
-        """
+        """Return the failure `reason` of a check that only pykraft makes, or None if `like_kafka` disables it."""
         return None if reason is None or self._differences.as_kafka(difference, subject) else reason
 
     def _give_up(self, reason: str) -> None:

@@ -126,8 +126,9 @@ class AssignedBrokersRead:
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """This node has become ZooKeeper's controller. `state` has the ZooKeeper controller epoch and the znode
-    versions.
+    """This node has become ZooKeeper's controller.
+
+    `state` has the ZooKeeper controller epoch and the znode versions.
     """
 
     job: int

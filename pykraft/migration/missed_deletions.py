@@ -75,8 +75,9 @@ class MissedDeletions:
             self._brokers[registration.id] = broker
 
     def on_change(self, image: Image, delta: MetadataDelta, position: int) -> None:
-        """Record the topics and replicas that `delta` deleted as pending deletions. `image` is the state after
-        `delta`.
+        """Record the topics and replicas that `delta` deleted as pending deletions.
+
+        `image` is the state after `delta`.
         """
         informed_position = min((each.informed_position for each in self._brokers.values()), default=position)
         while self._deleted and self._deleted[0][0] <= informed_position:

@@ -91,9 +91,7 @@ def decode_versioned(data: bytes | None, content: type[T], newest_version: int) 
 
 
 def is_refused(log: Sequence[EpochStart], stored: RefusedLogs, migration: ZkMigrationLeadershipState) -> bool:
-    """Return whether `/pykraft-refused-logs` (`stored`) still bars this metadata log, given the
-    current `/migration`.
-    """
+    """Return whether `/pykraft-refused-logs` (`stored`) still bars this log, given the current `/migration`."""
     is_unchanged = stored.migration == _numbers(migration)
     return any(
         record in log or (is_unchanged and _begins_after(log, record)) for record in _in_force(stored, migration)

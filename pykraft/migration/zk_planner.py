@@ -134,8 +134,7 @@ class ZkPlanner:
         return [ZkOperation(Type.DELETE_PENDING_TOPIC_DELETION, ", ".join(sorted(topics)), ops)]
 
     def reconcile_topics(self, image: MetadataImage, names: Iterable[str], topics: Topics) -> list[ZkOperation]:
-        """Plan the writes that make the named topics and their configs equal to the image. `topics` has their
-        znodes."""
+        """Plan the writes that make the named topics and their configs match the image. `topics` has their znodes."""
         operations: list[ZkOperation] = []
         absent = ZkTopic()
         for name in sorted(names):

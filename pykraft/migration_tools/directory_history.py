@@ -59,9 +59,7 @@ class DirectoryHistory:
         return {broker_id: found for broker_id in image.brokers if (found := [*self._with(image, broker_id, True)])}
 
     def unknown(self, image: MetadataImage) -> list[int]:
-        """Return the brokers for which the log does not show whether `kafka-storage format` created
-        their directories.
-        """
+        """Return the brokers for which the log does not show whether `kafka-storage format` made their directories."""
         return [
             broker_id
             for broker_id in self._may_have_run_in_kraft_mode.intersection(image.brokers)

@@ -130,9 +130,7 @@ class Connection(NamedTuple):
         return None if any(any(placeholders(each or "")) for each in passwords) else False
 
     def principal_of(self, other: Connection) -> str | None:
-        """Return the principal that `other` authenticates as on this listener, or None if the configs do not determine
-        it.
-        """
+        """Return the principal of `other` on this listener, or None if the configs do not determine it."""
         if self.config.key_for(PRINCIPAL_BUILDER, self.listener) in plugin_keys(self.config):
             return None
         if self.protocol.has_sasl:

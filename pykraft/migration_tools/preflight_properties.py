@@ -183,8 +183,9 @@ def node_id_of(config: KafkaConfig) -> int | None:
 
 
 def _written_id(config: KafkaConfig) -> int | None:
-    """Return the configured node.id or broker.id, or None if it is unset or empty. Raises ConfigError if not a
-    number.
+    """Return the configured node.id or broker.id, or None if it is unset or empty.
+
+    Raises ConfigError if the value is not a number.
     """
     return config.node_id if config.is_set(config.first_key("node.id", "broker.id")) else None
 

@@ -326,8 +326,9 @@ def needed_keys(config: KafkaConfig) -> list[str]:
 
 
 def is_secret(key: str, value: str) -> bool:
-    """Whether a setting's value is a secret, which must not be shown or leave the node. A provider placeholder
-    is not.
+    """Whether a setting's value is a secret, which must not be shown or leave the node.
+
+    A config provider's placeholder is not a secret.
     """
     if is_placeholder(value):
         return False

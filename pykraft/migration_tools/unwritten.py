@@ -94,9 +94,7 @@ class Unwritten:
         self.changes = [each for each in self.changes if each.offset not in self.hidden]
 
     def reveal(self, changes: Sequence[Change]) -> None:
-        """Add the changes fetched for `hidden`, the offset range so far known only from a snapshot, and clear that
-        range.
-        """
+        """Add the changes fetched for `hidden`, the offset range known only from a snapshot, and clear that range."""
         self.changes, self.hidden = sorted([*changes, *self.changes], key=lambda each: each.offset), range(0)
 
     def forget_through(self, offset: int) -> None:

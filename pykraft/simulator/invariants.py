@@ -55,8 +55,9 @@ class Invariants:
             raise InvariantError(f"node {node_id} votes for {before} and for {candidate_id} in epoch {epoch}")
 
     def writes(self, node_id: int, offset: int, records: Sequence[Record]) -> None:
-        """Check appended records: epochs must not decrease, and all logs must agree on the record at each offset and
-        epoch.
+        """Check the records that a node appends.
+
+        Epochs must not decrease, and all logs must agree on the record at each offset and epoch.
         """
         log = self._disks[node_id].records
         before = log[offset - 1].epoch if offset else 0

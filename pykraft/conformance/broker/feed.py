@@ -103,9 +103,7 @@ class Feed:
         self._injected.clear()
 
     def batches_of(self, topic: Topic) -> list[BatchHeader]:
-        """Return the headers of the fetched batches that contain the topic's id, including those withheld from the
-        broker.
-        """
+        """Return the headers of the fetched batches with the topic's id, even of those withheld from the broker."""
         found = [batch.header for batch in list(self._batches.values()) if topic.id in b"".join(batch.values)]
         require(found, "Fetch requests", "one at the offset of the topic's records", "none")
         return found

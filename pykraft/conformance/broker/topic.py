@@ -124,9 +124,7 @@ class Topic:
         return await self.broker.controller.read(lambda image: image.topics_by_id[self.id].partitions[self.index])
 
     async def add_partition(self) -> Topic:
-        """Add a partition with the same replicas as this one, and return it. Call this on the topic's last
-        partition.
-        """
+        """Add and return a partition with the same replicas as this one. Call this on the topic's last partition."""
         replicas = list((await self.state()).replicas)
         grown = CreatePartitionsTopic(self.name, self.index + 2, [CreatePartitionsAssignment(replicas)])
         await self.broker.cluster.send(CreatePartitionsRequestData([grown], TIMEOUT_MS))

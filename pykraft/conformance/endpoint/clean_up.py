@@ -21,8 +21,9 @@ _DELETE: Final = 1
 
 
 def clean_up(client: Client) -> set[str]:
-    """Delete what a client has created, and close it. Return the kinds of resources that may remain, such as
-    `topics`.
+    """Delete what a client has created, and close it.
+
+    Return the kinds of resources that may remain, such as `topics`.
     """
     client.is_stoppable = False
     with suppress(UnreachableError):

@@ -159,8 +159,9 @@ class Connection:
             return Unanswered(Kind.UNDECODABLE, str(error))
 
     def _take(self, frame: bytes) -> ApiMessage:
-        """Decode, record and return a response. Other users' topics, groups and transactions are removed from
-        listings.
+        """Decode, record and return a response.
+
+        Other users' topics, groups and transactions are removed from listings.
         """
         may_be_listing = any(is_listing(sent.request) for sent in self._in_flight)
         request, version, correlation_id = sent = self._in_flight.popleft()

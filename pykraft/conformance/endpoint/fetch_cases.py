@@ -91,8 +91,9 @@ def _require_wait(t: Trial, subject: str) -> None:
 
 
 def _prompt_response(t: Trial, subject: str, *allowed: ErrorCode) -> ApiMessage:
-    """Return the response to a pending Fetch with a long MaxWaitMs. Raises FailedError if it takes over half of
-    that.
+    """Return the response to a pending Fetch with a long MaxWaitMs.
+
+    Raises FailedError if the response takes more than half of MaxWaitMs.
     """
     if (response := t.response_within(K.FETCH, _HALF_WAIT_S, *allowed)) is None:
         t.response(K.FETCH, *allowed, extra_s=_HALF_WAIT_S)

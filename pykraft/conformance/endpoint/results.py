@@ -133,8 +133,9 @@ class Results:
                 yield self._ability(name, related)
 
     def _cases_of_ability(self, name: str, cases: Sequence[Result]) -> list[Result]:
-        """Return the results that are relevant to an ability, such as storing records; empty if none covers its
-        APIs.
+        """Return the results that are relevant to an ability, such as storing records.
+
+        There are none if no case covers the ability's APIs.
         """
         keys = set(chain.from_iterable(ABILITIES[name]))
         of_apis = {case.id for case in cases if keys.intersection(self._apis(case.id)) or case.id in map(_id_of, keys)}

@@ -107,9 +107,7 @@ class Trial:
         self.prepare(K.DELETE_TOPICS, before=6, topic_names=[self._topic["name"]])
 
     def init_transactions(self) -> FieldValues:
-        """Initialize a transactional producer, and return its transactional id, producer id and epoch as request
-        fields.
-        """
+        """Initialize a producer, and return its transactional id, producer id and epoch as request fields."""
         name = f"{self.client.allowed.prefix}tx"
         given = self.prepare(K.INIT_PRODUCER_ID, transactional_id=name, transaction_timeout_ms=TIMEOUT_MS)
         return {"transactional_id": name, "producer_id": given.producer_id, "producer_epoch": given.producer_epoch}
@@ -125,8 +123,9 @@ class Trial:
         return message_with(key, version, {**_VALUES, **subject, "group_id": self.group, **fields})
 
     def call(self, key: ApiKey, *allowed: ErrorCode, before: int | None = None, **fields: FieldValue) -> ApiMessage:
-        """Send a request to its leader or coordinator, and return the response. An error not in `allowed` ends the
-        case.
+        """Send a request to its leader or coordinator, and return the response.
+
+        An error that is not in `allowed` ends the case.
         """
         version = self.version(key, before)
         self._describe(key, version, fields)

@@ -409,8 +409,9 @@ class PlannedCluster:
 
     @property
     def controller(self) -> KafkaConfig:
-        """The config of the controller with the lowest id, used for the quorum's addresses and
-        password.encoder.secret.
+        """The config of the controller with the lowest id.
+
+        It supplies the quorum's addresses and password.encoder.secret.
         """
         return parse(self.settings[min(self.plan.controllers.hosts)].text)
 
@@ -431,8 +432,9 @@ class PlannedCluster:
         return blockers + checks.version_mismatch(image, self.brokers.values()), warnings
 
     async def _recheck(self, status: StatusFacts | None) -> tuple[list[str], list[str]]:
-        """Repeat the preflight checks of dynamic configs, which can change mid-migration. Return (blockers,
-        warnings).
+        """Repeat the preflight checks of dynamic configs, which can change during a migration.
+
+        Return the blockers and the warnings.
         """
         files = self.files
         findings = files.restart_findings()

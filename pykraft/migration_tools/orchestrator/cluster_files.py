@@ -105,9 +105,7 @@ class ClusterFiles:
             raise SettingsError(f"{self._name(node_id)}: {error}") from error
 
     def needs_new_agent(self, node_id: int, mode: Mode) -> bool:
-        """Return whether switching a node to `mode` needs config changes that a revision 0 (oldest) agent
-        cannot make.
-        """
+        """Return whether switching a node to `mode` needs config changes that an agent of revision 0 cannot make."""
         node = self._nodes[node_id]
         now, then, original = Properties(node.text), Properties(self.text_for(node_id, mode)), parse(node.original())
         changed = {key for key in then if then[key] != now.get(key)} - _FIRST_AGENTS_KEYS

@@ -83,8 +83,7 @@ class FollowingCheck:
         *,
         forward: bool,
     ) -> ClusterState:
-        """Check whether the brokers receive the controller's metadata, and return `state` with the result in
-        `following`.
+        """Check whether the brokers get the controller's metadata, and return `state` with the result in `following`.
 
         In a rollback, replicas that cannot catch up under this controller are also removed from `under_replicated`.
         Raises NodeRequestError, ZnodeError, ZooKeeperError.

@@ -51,8 +51,9 @@ def lag_problems(state: ClusterState) -> Iterator[Reason]:
 
 
 def rollback_problems(state: ClusterState, node: NodeState) -> Iterator[Reason]:
-    """Yield reasons for a rollback to delay stopping `node`: stale broker metadata could cause data loss or an
-    outage.
+    """Yield reasons for a rollback to delay stopping `node`.
+
+    While a broker's metadata is stale, the stop could cause data loss or an outage.
     """
     found = state.following
     code = Code.UNREPLICATED_MESSAGES

@@ -40,9 +40,7 @@ class NodeChange(NamedTuple):
 
     @property
     def description(self) -> str:
-        """A text that describes the restart or stop and its settings. It omits the commands, which may hold
-        passwords.
-        """
+        """A description of the restart or stop and its settings. It omits the commands, which may hold passwords."""
         is_stop = self.node.kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
         action = f"stop {self.node}" if is_stop else f"restart {self.node} in {self.mode.label} mode"
         return "\n    ".join([action, *self.settings])

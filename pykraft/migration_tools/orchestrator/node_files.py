@@ -48,8 +48,9 @@ class NodeFile:
 
     @contextmanager
     def fetching(self) -> Iterator[Callable[[], str]]:
-        """Create an empty temporary file (mode 600) for the plan's `fetch` command, and yield a function that
-        reads it.
+        """Create an empty temporary file for the plan's `fetch` command, and yield a function that reads it.
+
+        The file has the mode 600.
         """
         path = self.path.with_name(self.path.name + FETCHED)
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -57,8 +57,9 @@ class Progress:
             self._reasons = former
 
     def wait(self, reasons: Sequence[str]) -> None:
-        """Update the reasons for the current wait, and report them if they changed. Changed counts alone are
-        ignored.
+        """Update the reasons for the current wait, and report them if they changed.
+
+        Changed counts alone are ignored.
         """
         is_new = _kinds(reasons) != _kinds(self._reasons)
         self._reasons = reasons

@@ -241,8 +241,10 @@ class Runner:
         self._totals = {phase.name: PhaseTotals() for phase in phases}
 
     async def run(self) -> RunResult:
-        """Run to the end of the last phase. Raises ChangeError, CommandError, FormatVersionError, PlanError,
-        SettingsError."""
+        """Run to the end of the last phase.
+
+        Raises ChangeError, CommandError, FormatVersionError, PlanError, SettingsError.
+        """
         async with background_tasks() as nursery:
             nursery.start_soon(self._progress.tick)
             self._progress.begin("the state of the cluster is being read")
@@ -335,9 +337,7 @@ class Runner:
             return Step(Action.WAIT, progress.phase, reasons=(Wait.ERROR(error=error),))
 
     async def _review(self, occasion: Occasion, waited_s: float) -> Outcome | None:
-        """Compare the cluster's behaviour with the baseline. Return DIFFERS or TIMED_OUT to stop, or None to
-        continue.
-        """
+        """Compare the cluster's behaviour with the baseline. Return DIFFERS or TIMED_OUT to stop, or None to go on."""
         begun_s, phase = trio.current_time(), self._progress.phase
         try:
             with self._progress.meanwhile("the cluster's behaviour is being read"):

@@ -46,9 +46,7 @@ class LastChange(msgspec.Struct, frozen=True):
     raised_versions: bool = False
 
     def is_stop(self, kind: Kind) -> bool:
-        """Return whether this change stops the node, which is the case for a controller that returns to
-        ZOOKEEPER mode.
-        """
+        """Return whether this change stops the node, as it does for a controller that returns to ZOOKEEPER mode."""
         return kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
 
     def completed(self) -> LastChange:

@@ -72,8 +72,9 @@ class KafkaImitation:
         self.require_version()
 
     def on_transaction_sent(self, version: int, *, store: bool) -> None:
-        """Record that a transaction was sent with `/migration` at `version`. With `store`, it increments the
-        version.
+        """Record that a transaction was sent with `/migration` at `version`.
+
+        With `store`, the transaction increments the version.
         """
         self._stored_version = version + 1 if store else None
 

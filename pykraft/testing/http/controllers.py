@@ -94,9 +94,7 @@ def kill_controller(handle: Controller | Quorum, arguments: OneController) -> No
 
 @CONTROLLERS.add("POST /controllers/{node_id}/stop", example={"node_id": 1})
 def stop_controller(handle: Controller | Quorum, arguments: OneController) -> None:
-    """Shut a controller down as SIGTERM would: a leader resigns first. A standalone controller loses its fault
-    rules.
-    """
+    """Shut a controller down as SIGTERM does: a leader resigns first. A standalone controller loses its fault rules."""
     _numbered(handle, arguments.node_id).stop()
 
 
@@ -147,9 +145,7 @@ def _quorum(handle: Handle) -> Quorum:
 
 @MIGRATION.add("GET /migration")
 def wait_migration(handle: Handle, arguments: StateWait) -> responses.Migration:
-    """Return the migration's state. With `wait_s`, first wait until it reaches `state`, or is paused if `held`
-    is set.
-    """
+    """Return the migration state. With `wait_s`, first wait until it reaches `state`, or is paused if `held` is set."""
     if arguments.state is not None:
         handle.migration.wait(arguments.state, arguments.wait_s)
     elif not arguments.held and arguments.wait_s:

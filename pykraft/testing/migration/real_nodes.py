@@ -163,9 +163,7 @@ class RealNodes(LocalNodes):
         return node
 
     def _start_copied_brokers(self) -> None:
-        """Write each broker's meta.properties, in case its server.properties has no broker.id, and start the
-        brokers.
-        """
+        """Write each broker's meta.properties, in case its server.properties lacks broker.id, and start the brokers."""
         cluster_id = self.cluster_id
         for node_id in self.brokers:
             for directory in map(Path, self.config(node_id).log_directories):

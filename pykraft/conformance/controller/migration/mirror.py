@@ -50,9 +50,7 @@ class Mirror:
 
     @classmethod
     async def from_now(cls, migration: MigrationRun, *aspects: Aspect) -> Mirror:
-        """Return a Mirror that ignores the current differences, so that a case is not blamed for an earlier one's
-        fault.
-        """
+        """Return a Mirror that ignores current differences, so that no case is blamed for an earlier one's fault."""
         mirror = cls(migration, *aspects)
         await mirror.excuse()
         return mirror

@@ -208,9 +208,7 @@ class MigrationRun:
         return name
 
     async def _announced(self, *names: str) -> None:
-        """Wait until a broker knows a new topic, so that the controller cannot merge its creation with the next
-        change.
-        """
+        """Wait until a broker knows a new topic, so that its creation cannot be merged with the next change."""
 
         async def is_known() -> bool:
             return any(topic in names for broker in self.brokers for topic, _ in broker.leaders)

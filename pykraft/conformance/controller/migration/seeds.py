@@ -158,9 +158,7 @@ def acls_of_each_kind(name: str) -> list[Acl]:
 
 
 def token_znodes(tokens: Iterable[DelegationToken] = ()) -> dict[str, object]:
-    """Return the znodes of these delegation tokens, and the empty parent znodes that a ZooKeeper-mode broker
-    creates.
-    """
+    """Return the znodes of these delegation tokens, and the empty parents that a ZooKeeper-mode broker creates."""
     znodes: dict[str, object] = dict.fromkeys([paths.DELEGATION_TOKENS, paths.DELEGATION_TOKEN_CHANGES])
     return znodes | {paths.delegation_token(token.token_id): {"version": 3, **token_fields(token)} for token in tokens}
 

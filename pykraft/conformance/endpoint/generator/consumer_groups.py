@@ -128,9 +128,7 @@ class ConsumerGroups(Recorder):
         self.heartbeat(**fields | changed)
 
     def epoch(self, right: int) -> int:
-        """Return the correct member epoch `right`, or occasionally an epoch so high that any coordinator must reject
-        it.
-        """
+        """Return the correct member epoch `right`, or occasionally one so high that any coordinator must reject it."""
         return self.pick([right], right + 50, rate=0.15)
 
     def resubscribe(self) -> None:

@@ -173,8 +173,9 @@ class Recorder:
         self.builder.topic_ids |= {each.name: each.topic_id for each in listed}
 
     def keep_to_one_transaction_protocol(self, prefers_new: Callable[[], bool]) -> bool:
-        """Restrict the API versions to one transaction protocol. Return True for KIP-890's, and False for the older
-        one.
+        """Restrict the API versions to one transaction protocol.
+
+        Return True for KIP-890's protocol, and False for the older one.
         """
         since = {key: first for key, first in TRANSACTIONS_V2_SINCE.items() if key in self.versions}
         is_new = all(self.versions[key][-1] >= first for key, first in since.items()) and prefers_new()
