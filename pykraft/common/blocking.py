@@ -6,13 +6,16 @@ import signal
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import CancelledError, Future
 from contextlib import contextmanager, suppress
-from threading import Thread, current_thread, main_thread
+from threading import Event, Thread, current_thread, main_thread
 from types import FrameType
-from typing import TypeVar, TypeVarTuple
+from typing import Final, TypeVar, TypeVarTuple
 
 import trio
 
 from pykraft.common import real_time
+
+CLEAN_UP_TIMEOUT_S: Final = 60.0
+"""How long an interrupted caller waits for the event loop in another thread, which may be stuck in a callback."""
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
@@ -39,6 +42,7 @@ def run_blocking(function: Callable[[*Arguments], Awaitable[T]], *arguments: *Ar
         return outside_trio(lambda: run.call(lambda: function(*arguments)))
     finally:
         run.cancel()  # The event loop still runs if it is in another thread, and the wait for it was interrupted.
+        run.wait_for_end()  # Otherwise its tasks could start a node after the caller has stopped all nodes.
 
 
 class _InterruptibleRun:
@@ -52,6 +56,7 @@ class _InterruptibleRun:
         self._scope = trio.CancelScope()
         self._token: trio.lowlevel.TrioToken | None = None
         self._is_cancelled = False
+        self._has_ended = Event()
         self._interruption: BaseException | None = None
 
     def call(self, function: Callable[[], Awaitable[T]]) -> T:
@@ -60,6 +65,7 @@ class _InterruptibleRun:
             with self._watching_signals():
                 return trio.run(self._main, function, clock=_RealClock())
         finally:
+            self._has_ended.set()
             if self._interruption is not None:
                 raise self._interruption from None
 
@@ -69,6 +75,11 @@ class _InterruptibleRun:
         if self._token is not None:
             with suppress(trio.RunFinishedError):
                 self._token.run_sync_soon(self._scope.cancel)
+
+    def wait_for_end(self) -> None:
+        """Wait until the cancelled function has cleaned up, if it has begun."""
+        if self._token is not None:
+            self._has_ended.wait(CLEAN_UP_TIMEOUT_S)
 
     async def _main(self, function: Callable[[], Awaitable[T]]) -> T:
         self._token = trio.lowlevel.current_trio_token()
