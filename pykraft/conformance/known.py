@@ -71,9 +71,9 @@ class KnownFailures:
         return cls(_read(path) if target.name == "kafka" and path.exists() else {})
 
     @classmethod
-    def of_file(cls, path: Path, *, rewrite: bool = False) -> Self:
+    def of_file(cls, path: Path, *, rewrite: bool = False, warn: bool = True) -> Self:
         """Read a file, which need not exist for a `rewrite`. Raises UserFileError, FormatVersionError."""
-        listed = {} if rewrite and not path.exists() else _read(path)
+        listed = {} if rewrite and not path.exists() else _read(path, warn=warn)
         return cls(listed, is_strict=not rewrite, accepts_new_failures=rewrite)
 
     def apply(self, result: Result, wider_ids: Collection[str] = ()) -> None:
@@ -108,8 +108,8 @@ class KnownFailures:
         path.write_text("\n".join([f"{HEADER} {FORMAT}", *lines, ""]), "utf-8")
 
 
-def _read(path: Path) -> dict[str, str]:
-    """Return the note of each case id in a file, and warn of patterns. Raises UserFileError, FormatVersionError."""
+def _read(path: Path, *, warn: bool = True) -> dict[str, str]:
+    """Return the note of each case id in a file, and `warn` of patterns. Raises UserFileError, FormatVersionError."""
     content = read_text(path)
     if header := re.search(rf"^{HEADER} (?:(\d{{1,9}})\s*$|(.*))", content, re.MULTILINE):
         check_format_version(int(header[1]) if header[1] else header[2], FORMAT, str(path))
@@ -119,7 +119,8 @@ def _read(path: Path) -> dict[str, str]:
         if _CASE_ID.fullmatch(entry):
             notes[entry] = note
         elif _PATTERN.fullmatch(entry):
-            log.warning("%s, line %d: %r has no effect: list the exact id of each case", path, number, entry)
+            if warn:
+                log.warning("%s, line %d: %r has no effect: list the exact id of each case", path, number, entry)
         elif entry:
             raise UserFileError(
                 f"{path}, line {number}: {entry[:SHOWN_CHARACTERS_MAX]!r} is not a case id: list one id on each line,"

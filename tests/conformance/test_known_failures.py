@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.cli.main import main
 from pykraft.common.formats import FormatVersionError
 from pykraft.common.user_files import UserFileError
 from pykraft.conformance import controller, known
@@ -174,3 +175,11 @@ def test_the_id_of_every_case_can_be_a_known_failure(tmp_path):
     ids = {case.id for group in all_groups() for case in group}
     (tmp_path / "known.txt").write_text("\n".join(ids))
     assert KnownFailures.of_file(tmp_path / "known.txt").listed.keys() == ids
+
+
+@pytest.mark.integration
+def test_the_command_warns_of_a_pattern_only_once(tmp_path, caplog, kraft_controller):
+    (tmp_path / "known.txt").write_text("C-PID\n")
+    options = "--case", "C-PID-01", "--known-failures", str(tmp_path / "known.txt")
+    assert main(["conformance", "controller", "--bootstrap-controller", kraft_controller.address, *options]) == 0
+    assert caplog.text.count("'C-PID' has no effect") == 1

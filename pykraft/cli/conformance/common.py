@@ -108,7 +108,7 @@ def output(options: argparse.Namespace) -> Output:
     if options.rewrite_known and options.known_failures is None:
         raise UsageError("--rewrite-known needs --known-failures FILE")
     if options.known_failures is not None:
-        KnownFailures.of_file(options.known_failures, rewrite=options.rewrite_known)
+        KnownFailures.of_file(options.known_failures, rewrite=options.rewrite_known, warn=False)  # The run warns.
     return Output(
         verbose=options.verbose,
         json=options.json,
