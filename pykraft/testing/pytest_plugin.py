@@ -23,6 +23,7 @@ Jedi completes the members of a fixture that is annotated as a `Generator`, but 
 from __future__ import annotations
 
 import logging
+import os
 import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
@@ -34,6 +35,7 @@ import pytest
 
 from pykraft.common.host import UnsupportedHostError, require_host, require_posix
 from pykraft.common.terminal import one_line
+from pykraft.errors import root_causes
 from pykraft.testing import avoided_problems
 from pykraft.testing.plain_imports import PlainImports
 
@@ -79,6 +81,10 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     for name, options in MARKS.items():
         config.addinivalue_line("markers", f"{name}(**options): options for the fixture {name}: {options}")
+    if jar_cache := os.environ.get("PYKRAFT_JARS"):  # Tests often change the working directory.
+        environment = pytest.MonkeyPatch()
+        environment.setenv("PYKRAFT_JARS", str(Path(os.path.expanduser(jar_cache)).absolute()))
+        config.add_cleanup(environment.undo)
 
 
 # -- controllers and simulated brokers ---------------------------------------------------------------------------
@@ -484,10 +490,14 @@ def pytest_runtest_teardown() -> None:
 
 
 @pytest.hookimpl(hookwrapper=True, specname="pytest_runtest_teardown")
-def pytest_runtest_teardown_failed() -> Iterator[None]:
-    """Remove the test's fault rules after a fixture's teardown has raised, which makes pytest skip the hook above."""
+def pytest_runtest_teardown_failed(item: pytest.Item) -> Iterator[None]:
+    """Remove the test's fault rules if a fixture has raised, and may therefore not have removed its own.
+
+    After an error in a teardown, pytest also skips the hook above.
+    """
     outcome: Any = yield
-    if outcome.excinfo is not None and (watching := _loaded()):
+    has_fixture_failed = outcome.excinfo is not None or item.stash.get(_HAS_FAILED_SET_UP, False)
+    if has_fixture_failed and (watching := _loaded()):
         watching.remove_rules_of_test()
 
 
@@ -497,13 +507,21 @@ def pytest_keyboard_interrupt() -> None:
         watching.excuse_unfired_rules(with_shared=True)
 
 
-def pytest_exception_interact(call: pytest.CallInfo[Any]) -> None:
-    """Keep the rules that have not fired before a timeout from failing the test a second time."""
-    error = call.excinfo and call.excinfo.value
-    # pytest-timeout has no exception class of its own.
-    is_timeout = isinstance(error, pytest.fail.Exception) and str(error).startswith("Timeout")
-    if is_timeout and (watching := _loaded()):
-        watching.excuse_unfired_rules(with_shared=False)
+def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest.CallInfo[Any]) -> None:
+    """Note a failed set-up, excuse the rules that had not fired before a timeout, and end the session after Ctrl-C.
+
+    pytest-trio wraps a test's error in a group, in which pytest itself does not recognise a KeyboardInterrupt.
+    """
+    if call.excinfo is None or not (watching := _loaded()):
+        return
+    node.stash[_HAS_FAILED_SET_UP] = call.when == "setup"
+    for error in root_causes(call.excinfo.value):
+        # pytest-timeout has no exception class of its own.
+        if isinstance(error, pytest.fail.Exception) and str(error).startswith("Timeout"):
+            watching.excuse_unfired_rules(with_shared=False)
+        elif isinstance(error, KeyboardInterrupt):
+            watching.excuse_unfired_rules(with_shared=True)
+            node.session.shouldstop = "KeyboardInterrupt"
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -551,6 +569,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 _READ_MARKS: Final = pytest.StashKey[set[str]]()
 """The stash key for the marks that a test's fixtures have read, including dynamically requested fixtures."""
+_HAS_FAILED_SET_UP: Final = pytest.StashKey[bool]()
 _UNUSED_MARKS: Final = "pykraft_unused_marks"
 _AVOIDED: Final = "pykraft_avoided_problems"
 _FIXTURES: Final = (

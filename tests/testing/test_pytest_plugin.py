@@ -198,3 +198,71 @@ def test_that_is_not_reached():
     assert " 1 failed in " in printed
     assert "Traceback" not in printed
     assert "Failed: Timeout" in printed
+
+
+@pytest.mark.integration
+def test_a_failed_set_up_leaves_no_rule_on_a_shared_controller(tmp_path):
+    printed = run(
+        tmp_path,
+        """
+import pytest
+
+@pytest.fixture(scope="module")
+def c(kraft_controller_factory):
+    c = kraft_controller_factory()
+    c.on("DeleteTopics", drop=True, optional=True)
+    return c
+
+@pytest.fixture
+def client(c):
+    c.on("CreateTopics", drop=True)
+    raise TimeoutError("the client did not connect")
+
+def test_first(client):
+    pass
+
+def test_second(c):
+    [rule] = c.rules
+    assert "DeleteTopics" in repr(rule)
+""",
+    )
+    assert "= 1 passed, 1 error in " in printed
+
+
+@pytest.mark.integration
+def test_in_a_trio_test_a_timeout_fails_once_and_ctrl_c_ends_the_session(tmp_path):
+    printed = run(
+        tmp_path,
+        """
+import signal, pytest
+
+@pytest.mark.trio
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("number", [signal.SIGALRM, signal.SIGINT])
+async def test_interrupted(kraft_controller, number):
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    kraft_controller.on("DeleteTopics", drop=True)  # This rule never fires.
+    signal.raise_signal(number)
+
+def test_that_is_not_reached():
+    pass
+""",
+    )
+    assert "= 2 failed in " in printed
+    assert "Interrupted: KeyboardInterrupt" in printed
+
+
+@pytest.mark.integration
+def test_a_relative_jar_cache_stays_in_place_when_a_test_changes_the_directory(tmp_path):
+    (tmp_path / "conftest.py").write_text("import os\nos.environ['PYKRAFT_JARS'] = 'cache'\n")
+    printed = run(
+        tmp_path,
+        """
+from pykraft.lab import jars
+
+def test_elsewhere(tmp_path, monkeypatch, pytestconfig):
+    monkeypatch.chdir(tmp_path)
+    assert jars.cache_folder() == pytestconfig.invocation_params.dir / "cache"
+""",
+    )
+    assert "= 1 passed in " in printed
