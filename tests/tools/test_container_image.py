@@ -52,7 +52,8 @@ def make_base_image(buildah, name):
     extras = project["optional-dependencies"]
     wanted = ["hatchling", *project["dependencies"], *extras["tls"], *extras["metrics"]]
     pip = [sys.executable, "-m", "pip", "wheel", "--constraint", ROOT / "tools/installation/constraints.txt"]
-    output_of(*pip, "--wheel-dir", root / "wheels", *wanted)
+    # pure-sasl has no wheel, and pip before 23.1 builds one only with the package `wheel` or with --use-pep517.
+    output_of(*pip, "--use-pep517", "--wheel-dir", root / "wheels", *wanted)
     (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
     output_of(*buildah, "config", "--env", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin", container)
     output_of(*buildah, "commit", "--rm", container, name)
