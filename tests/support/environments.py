@@ -17,11 +17,11 @@ import tomllib
 from pathlib import Path
 from typing import Final
 
+from tests.support.workers import host, within_cgroups, workers
 from tools.installation.dependency_groups import group_requirements
 
 HOME: Final = Path(__file__).parents[2]
 KINDS: Final = ("lowest", "newest")
-PARALLEL: Final = ("--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
 LINTERS: Final = ("import-linter",)
 """Development tools that are not installed, because no test runs them."""
 INSTALLED_LAST: Final = ("rich==",)
@@ -51,6 +51,12 @@ def newest_python() -> str:
     return sys.executable
 
 
+def _default_arguments() -> list[str]:
+    """Return pytest's arguments for all tests without a JVM, with as many workers as `tools/test` starts."""
+    _, without_jvm, _ = workers(within_cgroups(host()))
+    return ["--tier=fast", "--tier=integration", f"--numprocesses={without_jvm}", "--dist=worksteal"]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.support.environments", description=__doc__)
     parser.add_argument("kind", choices=KINDS)
@@ -67,10 +73,9 @@ def main() -> int:
             [python, "-m", "pip", "freeze", "--exclude-editable"],
         ):
             subprocess.run(command, cwd=HOME, check=True)
-        runs = [given] if given else [["--tier", tier, *PARALLEL] for tier in ("fast", "integration")]
         environment = os.environ | {"PYKRAFT_PROFILE": ""}  # The nightly repetitions have jobs of their own.
-        codes = [subprocess.call([python, "-m", "pytest", "--quiet", *run], cwd=HOME, env=environment) for run in runs]
-    return 1 if any(codes) else 0
+        pytest = [python, "-m", "pytest", "--quiet", *(given or _default_arguments())]
+        return 1 if subprocess.call(pytest, cwd=HOME, env=environment) else 0
 
 
 if __name__ == "__main__":
