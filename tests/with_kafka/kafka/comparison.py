@@ -60,7 +60,7 @@ def error_texts(value: Any) -> list[tuple[int, str | None]]:
         own = [(value["errorCode"], value["errorMessage"])] if "errorMessage" in value else []
         return own + [text for key in sorted(value) for text in error_texts(value[key])]
     if isinstance(value, list):
-        texts = [(key_text(comparable(part)), error_texts(part)) for part in value]
+        texts = [(key_text(comparable(part)), own) for part in value if (own := error_texts(part))]
         return [text for _, part in sorted(texts, key=key_text) for text in part]
     return []
 
