@@ -123,10 +123,10 @@ class Release(NamedTuple):
     def rejects_non_voters(self) -> bool:
         """Whether Vote, BeginQuorumEpoch and EndQuorumEpoch from a non-voter get INCONSISTENT_VOTER_SET.
 
-        Releases with dynamic quorums process them, since a record that the receiver has not fetched yet may make the
-        sender a voter. Source: KafkaRaftClient.java.
+        Kafka 3.8 and later process them, since in a dynamic quorum a record that the receiver has not fetched yet may
+        make the sender a voter. Source: KafkaRaftClient.java.
         """
-        return not self.has_dynamic_quorums
+        return self < (3, 8)
 
     @property
     def has_pre_votes(self) -> bool:

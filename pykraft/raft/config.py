@@ -22,7 +22,7 @@ class QuorumConfig(msgspec.Struct, frozen=True):
     at kraft.version 1, which include directory ids and override the configured voters.
 
     With `rejects_non_voters`, Vote, BeginQuorumEpoch and EndQuorumEpoch from non-voters get INCONSISTENT_VOTER_SET, as
-    in Kafka 3.4 to 3.8; 3.9 accepts them. With `pre_votes`, as in Kafka since 4.0, a node holds a pre-vote before it
+    in Kafka 3.4 to 3.7; 3.8 accepts them. With `pre_votes`, as in Kafka since 4.0, a node holds a pre-vote before it
     starts an epoch (KIP-996).
     """
 

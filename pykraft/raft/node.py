@@ -923,7 +923,7 @@ class RaftNode:
         if partition.last_offset >= 0 and 0 <= partition.last_offset_epoch <= log_epoch_max:
             error = self._voter_only_error(partition.candidate_id, partition.candidate_epoch)
         if error is ErrorCode.INCONSISTENT_VOTER_SET and not self._config.rejects_non_voters:
-            # Kafka 3.9 and later have no error for a vote that is not granted.
+            # Kafka 3.8 and later have no error for a vote that is not granted.
             return responses.vote(self._leader(event, 1), ErrorCode.NONE)
         if error is not ErrorCode.NONE:
             return responses.vote(self._leader(event, 1), error)

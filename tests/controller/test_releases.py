@@ -53,7 +53,7 @@ advertises_migration_readiness             -  yes  yes  yes  yes  yes  yes  yes 
 advertises_finalized_features              -    -  yes  yes  yes  yes  yes  yes  yes  yes  yes
 has_mutation_quotas                        -  yes  yes  yes  yes  yes  yes  yes  yes  yes  yes
 has_dynamic_quorums                        -    -    -    -    -  yes  yes  yes  yes  yes  yes
-rejects_non_voters                       yes  yes  yes  yes  yes    -    -    -    -    -    -
+rejects_non_voters                       yes  yes  yes  yes    -    -    -    -    -    -    -
 has_pre_votes                              -    -    -    -    -    -  yes  yes  yes  yes  yes
 upgrades_running_quorums                   -    -    -    -    -    -    -  yes  yes  yes  yes
 updates_all_features_or_none               -    -    -    -    -    -  yes  yes  yes  yes  yes

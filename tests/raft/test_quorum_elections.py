@@ -57,7 +57,7 @@ def test_a_candidate_of_a_later_epoch_gets_the_vote_if_its_log_is_not_behind(
     assert partition(ask(led(), vote(8, last=last))).vote_granted is granted
 
 
-def test_releases_before_3_9_reject_election_requests_from_non_voters() -> None:
+def test_releases_before_3_8_reject_election_requests_from_non_voters() -> None:
     quorum = led(rejects_non_voters=True)
     assert partition(ask(quorum, vote(8))).error_code == ErrorCode.INCONSISTENT_VOTER_SET
     assert partition(ask(quorum, begin(8, 7))).error_code == ErrorCode.INCONSISTENT_VOTER_SET

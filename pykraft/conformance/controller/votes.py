@@ -364,9 +364,9 @@ async def leader_endpoint(controller: Controller) -> None:
 @GROUP.case(
     "C-VOT-14",
     Level.KAFKA,
-    "a non-voter gets no vote, and before 3.9 also INCONSISTENT_VOTER_SET",
+    "a non-voter gets no vote, and before 3.8 also INCONSISTENT_VOTER_SET",
     rule="Kafka's quorum leader refuses the Vote of a non-voter in its own epoch: with INCONSISTENT_VOTER_SET before "
-    "3.9, and without an error from 3.9 on.",
+    "3.8, and without an error from 3.8 on.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClient.validateVoterOnlyRequest; KIP-853",
     mutant=on("Vote", error="NOT_CONTROLLER"),

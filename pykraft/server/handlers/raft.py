@@ -7,7 +7,7 @@ DescribeQuorum (55): v0–2. Leader, epoch, high watermark, and the log ends of 
 replicas' times, v2 directory ids and endpoints.
 
 - A node that has always been the only voter remains leader when a request has a later epoch. It denies the vote, and
-  rejects BeginQuorumEpoch and EndQuorumEpoch with INCONSISTENT_VOTER_SET (94). Kafka 3.9 and later step down instead.
+  rejects BeginQuorumEpoch and EndQuorumEpoch with INCONSISTENT_VOTER_SET (94). Kafka 3.8 and later step down instead.
 - DescribeQuorum needs DESCRIBE on the cluster, the others CLUSTER_ACTION.
 """
 
