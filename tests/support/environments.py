@@ -69,6 +69,8 @@ def main() -> int:
             [newest_python() if options.kind == "newest" else sys.executable, "-m", "venv", directory],
             [*install, "--editable", ".", *(each for each in wanted if each not in last)],
             *([*install, each] for each in last),
+            # One example of the manual needs this plugin. As in tools/setup, the other tests must not load it.
+            [*install, "--no-deps", "--target", f"{directory}/pytest-asyncio", "pytest-asyncio"],
             [python, "--version"],
             [python, "-m", "pip", "freeze", "--exclude-editable"],
         ):
