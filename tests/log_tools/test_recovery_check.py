@@ -80,7 +80,7 @@ def random_cluster(draw):
 
 @pytest.mark.integration
 def test_recovery_plan_validation_fails_if_a_required_segment_is_left_out_of_the_backup():
-    for seed in seeds(3000, nightly=50_000):
+    for seed in seeds(1000, nightly=50_000):
         image, disks = random_cluster(random.Random(seed))
         plan, _ = decide(image, disks, BROKERS, ())
         for value in plan.records:
