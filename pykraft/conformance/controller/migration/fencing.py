@@ -304,8 +304,9 @@ async def catches_up(migration: MigrationRun) -> None:
     committed, next_producer_id = of_log(image, DUAL_WRITTEN), image.producer_ids.next_producer_id
     await _fail_over(migration)
     excused = set(migration.reported)
-    if controller.release.rejects_non_voters:
-        # These releases must be restarted for an election, after which Kafka can lose credentials (`replayed-log`).
+    if controller.release <= (3, 8):
+        # Kafka 3.7 and earlier must be restarted for an election, after which they can lose credentials
+        # (`replayed-log`). Without --release, a controller of 3.7 looks like one of 3.8.
         excused.add(Aspect.CREDENTIAL)
     await mirror.agrees(unless=lambda key: key[0] in excused)
     if next_producer_id > 0:
