@@ -13,8 +13,12 @@ from pykraft.migration_tools.orchestrator.first_plan import first_plan
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
 from tools.benchmarks import tree
 
+STEP_TIMEOUT = "--timeout", "900"
+"""All simulated nodes share one interpreter. On a loaded machine, one broker takes five minutes to catch up."""
+
 
 @pytest.mark.nightly  # minutes for each
+@pytest.mark.timeout(3600)
 @pytest.mark.parametrize(
     ("partitions", "options"),
     [
@@ -30,7 +34,7 @@ def test_the_rehearsal_of_a_large_cluster_reaches_the_last_stage(
     plan.write_text(first_plan("zk:2181", cluster_id, controllers, brokers))
     znodes = {path: ZnodeDump(data, 0, ephemeral=False) for path, data in tree.nodes(partitions, cluster_id)}
     dump.write_bytes(tree_to_json(znodes))
-    assert main(["migration", "rehearse", str(plan), "--dump", str(dump), "--json", *options]) == 0
+    assert main(["migration", "rehearse", str(plan), "--dump", str(dump), "--json", *STEP_TIMEOUT, *options]) == 0
     report = json.loads(capsys.readouterr().out)
     assert report["reached"]
     assert [stage["restarts"] for stage in report["stages"]] == [3, 3, 3, 3]
