@@ -31,7 +31,7 @@ def is_skipped_by_kafka(path: str, data: bytes | None) -> bool:
         value: object = documents.decode_json(znodes.first_json_value(data) or b"")
     except documents.DocumentError:
         return True
-    has_object = isinstance(value, dict) and isinstance(value.get("config") or {}, dict)
+    has_object = isinstance(value, dict) and isinstance(value.get("config"), dict | None)
     return path.startswith(paths.CONFIG) and not has_object
 
 
