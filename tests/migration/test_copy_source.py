@@ -40,10 +40,11 @@ def secret(stored):
         ),
         ({"/kafka-acl/Topic/t": {"version": 1, "acls": [RULE]}}, "DESCRIBE_CONFIGS", [Difference.MALFORMED_ZNODE]),
         ({"/config/users/u": {"config": ["producer_byte_rate=1"]}}, "/config/users/u", [Difference.MALFORMED_ZNODE]),
+        ({"/config/users/u": {"config": []}}, "/config/users/u", [Difference.MALFORMED_ZNODE]),
         (secret(GCM.encode("x")), "password.encoder.cipher.algorithm", [Difference.FAILED_COPY]),
         (secret(CBC.encode("x").replace("AES/CBC/PKCS5Padding", "AES/CTR/NoPadding")), "AES/CTR/NoPadding", []),
     ],
-    ids=["two spellings", "unknown operation", "no object", "other cipher", "unsupported cipher"],
+    ids=["two spellings", "unknown operation", "no object", "empty list", "other cipher", "unsupported cipher"],
 )
 async def test_validation_rejects_a_bad_znode_and_reports_how_kafkas_controller_would_mishandle_it(
     znodes, named, problems
