@@ -184,14 +184,20 @@ class _StallClock:
 
     def __init__(self) -> None:
         self.seconds = 0.0
-        self._least_backlog = math.inf
+        self.has_backlog_shrunk = False
+        self._peak_backlog = self._least_backlog = 0
 
-    def count(self, step: Step, seconds: float) -> None:
-        if step.backlog and step.backlog < self._least_backlog:
-            self._least_backlog = step.backlog
+    def observe(self, backlog: int) -> None:
+        """Reset the clock if the backlog is the smallest since its peak. A backlog that only wavers is no progress."""
+        if backlog > self._peak_backlog:
+            if not self._peak_backlog:
+                self.seconds = 0.0
+            self._peak_backlog = self._least_backlog = backlog
+            self.has_backlog_shrunk = False
+        elif 0 < backlog < self._least_backlog:
+            self._least_backlog = backlog
             self.seconds = 0.0
-        else:
-            self.seconds += seconds
+            self.has_backlog_shrunk = True
 
 
 class Runner:
@@ -379,7 +385,11 @@ class Runner:
         """
         step = self._cluster.worded(step)
         is_over = waited_s >= self._timeout_s
-        reasons = step.all_reasons if is_over or self._stall.seconds >= NORMAL_RESTART_S else list(step.reasons)
+        self._stall.observe(step.backlog)
+        has_recent_progress = self._stall.seconds < min(NORMAL_RESTART_S, self._timeout_s / 2)
+        is_catching_up = step.backlog > 0 and self._stall.has_backlog_shrunk and has_recent_progress
+        is_stalled = self._stall.seconds >= NORMAL_RESTART_S or (is_over and not is_catching_up)
+        reasons = step.all_reasons if is_stalled else list(step.reasons)
         if step.wait_s > self._timeout_s:
             self._progress.report(f"{step.reasons[0]}: run the command again after that")
             return False
@@ -390,12 +400,16 @@ class Runner:
         if is_over:
             for reason in reasons:
                 self._progress.report(f"ERROR: {reason}")
-            self._progress.report(f"timed out after {self._timeout_s:g} s: resolve each ERROR above, then run again")
+            if is_catching_up:
+                advice = "replicas are still joining the ISR, so run again with a longer timeout"
+            else:
+                advice = "resolve each ERROR above, then run again"
+            self._progress.report(f"timed out after {self._timeout_s:g} s: {advice}")
             return False
         await self._pause(begun_s)
         is_expected_to_last = step.wait_s > 0 or (step.is_locked_out and self._may_stand_by)
         if not is_expected_to_last:
-            self._stall.count(step, trio.current_time() - begun_s)
+            self._stall.seconds += trio.current_time() - begun_s
         return True
 
     def _or_remedy(self, step: Step, now_s: float) -> Step:
