@@ -2,16 +2,18 @@
 
 import os
 import re
+import select
 import subprocess
 import sys
 import time
 import tomllib
+from contextlib import ExitStack
 from itertools import chain
 
 import pytest
 
 from tests.support import environments
-from tests.support.nightly import catalog
+from tests.support.nightly import catalog, processes
 from tests.support.nightly.__main__ import run, selected, status
 from tests.support.nightly.catalog import HOME, Entry
 from tests.support.nightly.history import History, LastRun
@@ -31,6 +33,15 @@ for word; do case $word in --record=*) record=${word#*=};; esac; done
 fail() { echo '["fast", "a::x", "failed", 1, 2, "", 1]' >"$record"; exit 1; }
 trap fail INT
 while :; do sleep 1; done
+"""
+STARTS_AN_APPLICATION = """
+import signal, subprocess, sys
+signal.signal(signal.SIGINT, signal.SIG_IGN)
+with open(sys.argv[1], "w") as pipe:
+    restarts = "echo started; while :; do env -i sleep 100; done"
+    subprocess.Popen(["sh", "-c", restarts], stdout=pipe, start_new_session=True)
+if sys.argv[2] == "hangs":
+    signal.pause()
 """
 
 
@@ -114,6 +125,22 @@ def test_a_command_that_hangs_fails_before_the_budget_is_used_up(history, monkey
     monkeypatch.setattr("tests.support.nightly.runner.COMMAND_S_MAX", 0.05)
     run(plan([program("hangs", "import time; time.sleep(600)")], history), history, 1, time.monotonic() + 30)
     assert history["hangs"].outcome == "failed"
+
+
+@pytest.mark.parametrize("behaviour", ["hangs", "exits"])
+def test_a_job_leaves_no_process_of_its_own_running_and_ends_no_other(behaviour, monkeypatch, tmp_path):
+    monkeypatch.setattr(processes, "CLEAN_UP_S", 0.1)
+    os.mkfifo(path := tmp_path / "pipe")
+    with ExitStack() as stack:
+        with processes.running([sys.executable, "-c", STARTS_AN_APPLICATION, path, behaviour], {}) as job:
+            bystander = stack.enter_context(subprocess.Popen(["cat"], stdin=subprocess.PIPE))
+            pipe = stack.enter_context(path.open())
+            assert pipe.readline() == "started\n"
+            if behaviour == "exits":
+                job.wait(60)
+        has_ended, _, _ = select.select([pipe], [], [], 30)
+        assert has_ended, "the pipe stays open for as long as any process of the application runs"
+        assert bystander.poll() is None
 
 
 @pytest.mark.integration

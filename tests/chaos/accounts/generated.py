@@ -406,7 +406,11 @@ def outcomes(directory, seeds):
             )
             for each in cases
         ]
-        yield from (each.result() for each in as_completed(runs))
+        try:
+            yield from (each.result() for each in as_completed(runs))
+        finally:  # After an error or Ctrl-C, the executors would still run all remaining seeds.
+            for each in runs:
+                each.cancel()
 
 
 if __name__ == "__main__":

@@ -1,24 +1,19 @@
 """Runs one job in a process of its own, and stores its results."""
 
 import json
-import os
 import shlex
-import signal
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.support import results
-from tests.support.nightly.catalog import HOME
 from tests.support.nightly.history import LastRun
+from tests.support.nightly.processes import running
 from tests.support.profile import nightly_environment
 from tests.support.results import FAILED, PASSED, Result
 
-CLEAN_UP_S = 60
-"""How long an interrupted job may take to end the processes that it has started."""
 COMMAND_S_MAX = 3600
 """A command that runs longer is taken to hang, and fails. pytest's tests have timeouts of their own."""
 
@@ -33,7 +28,7 @@ def run_job(job, history, seed, commit_id, timeout_s):
         selection.write_text(json.dumps([each.name for each in job.entries]))
         options = () if job.entries[0].command else (f"--record={record}", f"--selection={selection}")
         may_hang = bool(job.entries[0].command) and timeout_s > COMMAND_S_MAX
-        with _running([sys.executable, *command, *options], variables) as process:
+        with running([sys.executable, *command, *options], variables) as process:
             try:
                 code = process.wait(COMMAND_S_MAX if may_hang else timeout_s)
             except subprocess.TimeoutExpired:
@@ -46,20 +41,6 @@ def run_job(job, history, seed, commit_id, timeout_s):
                     found |= _unreported(job, found, code, text, begun_s)
                 history.save(_last_runs(job, found, history, seed, commit_id, begun_s))
     return list(found.values())
-
-
-@contextmanager
-def _running(command, variables):
-    """Yield a process, and afterwards interrupt and then kill whatever is left of its process group."""
-    environment = os.environ | variables
-    with subprocess.Popen(command, cwd=HOME, env=environment, stdin=subprocess.DEVNULL, process_group=0) as process:
-        try:
-            yield process
-        finally:
-            for number in (signal.SIGINT, signal.SIGKILL):
-                with suppress(ProcessLookupError, PermissionError, subprocess.TimeoutExpired):
-                    os.killpg(process.pid, number)
-                    process.wait(CLEAN_UP_S)
 
 
 def _unreported(job, found, code, command, begun_s):
