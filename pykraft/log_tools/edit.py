@@ -415,7 +415,9 @@ class _Copy:
             image = StoredLog.at(self._directory).image(end.offset - 1)
             records = [encode_record(record.message, record.version) for record in snapshot_records(image)]
         except (RecordError, NotALogError, UnwritableMetadataError, ValueError) as error:
-            self._editor.report.left_out.append(f"{checkpoint.path.name}: {error}")
+            # After records were dropped, a contradiction is no sign of a split brain, so that advice is omitted.
+            reason = error.args[0] if isinstance(error, RecordError) else error
+            self._editor.report.left_out.append(f"{checkpoint.path.name}: {reason}")
             return
         first = next(iter_checkpoint(checkpoint.path))
         kept = (ControlRecordType.KRAFT_VERSION, ControlRecordType.KRAFT_VOTERS)

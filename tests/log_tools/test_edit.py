@@ -197,6 +197,7 @@ def test_a_checkpoint_that_is_inconsistent_with_the_edited_log_is_not_copied(tmp
     source = StoredLog.at(directory_of("3.9.1", tmp_path))
     report = edit(source, tmp_path / "copy", Edits(drop=("TOPIC_RECORD",)))
     assert [text.partition(":")[0] for text in report.left_out] == [source.checkpoints[0].path.name]
+    assert "split brain" not in report.left_out[0], "the drop has caused the contradiction"
     assert not StoredLog.at(tmp_path / "copy").checkpoints
 
 
