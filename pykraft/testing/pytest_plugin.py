@@ -508,13 +508,12 @@ def pytest_keyboard_interrupt() -> None:
 
 
 def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest.CallInfo[Any]) -> None:
-    """Note a failed set-up, excuse the rules that had not fired before a timeout, and end the session after Ctrl-C.
+    """Excuse the rules that had not fired before a timeout, and end the session after Ctrl-C.
 
     pytest-trio wraps a test's error in a group, in which pytest itself does not recognise a KeyboardInterrupt.
     """
     if call.excinfo is None or not (watching := _loaded()):
         return
-    node.stash[_HAS_FAILED_SET_UP] = call.when == "setup"
     for error in root_causes(call.excinfo.value):
         # pytest-timeout has no exception class of its own.
         if isinstance(error, pytest.fail.Exception) and str(error).startswith("Timeout"):
@@ -532,6 +531,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     """
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
+    if report.when == "setup":  # A fixture that skips the test, or is expected to fail, gets no teardown either.
+        item.stash[_HAS_FAILED_SET_UP] = call.excinfo is not None
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.when == "call" and not report.skipped and any(mark.name in _FIXTURES for mark in item.own_markers):

@@ -218,15 +218,31 @@ def client(c):
     c.on("CreateTopics", drop=True)
     raise TimeoutError("the client did not connect")
 
-def test_first(client):
+@pytest.fixture
+def missing_client(c):
+    c.on("CreateTopics", drop=True)
+    pytest.skip("the client is not installed")
+
+def test_failed(client):
     pass
 
-def test_second(c):
+@pytest.mark.skip
+def test_skipped_by_a_mark(client):
+    pass
+
+@pytest.mark.xfail
+def test_expected_to_fail(client):
+    pass
+
+def test_skipped_by_a_fixture(missing_client):
+    pass
+
+def test_last(c):
     [rule] = c.rules
     assert "DeleteTopics" in repr(rule)
 """,
     )
-    assert "= 1 passed, 1 error in " in printed
+    assert "= 1 passed, 2 skipped, 1 xfailed, 1 error in " in printed
 
 
 @pytest.mark.integration
