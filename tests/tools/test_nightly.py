@@ -104,7 +104,7 @@ def test_the_next_nightly_run_retries_a_failed_test_first_with_the_same_seed(his
 
 @pytest.mark.integration
 def test_a_job_that_exceeds_the_time_budget_counts_as_not_run_and_is_scheduled_last(history, monkeypatch):
-    monkeypatch.setattr("tests.support.nightly.runner.CLEAN_UP_S", 1)
+    monkeypatch.setattr(processes, "CLEAN_UP_S", 1)
     entries = [program("endless", "import signal; signal.pause()"), program("short", "")]
     assert run(plan(entries, history), history, 1, time.monotonic() + 1) == []
     assert list(status(entries, history))[-2:] == ["    1 in endless", "    1 in short"]
@@ -134,13 +134,15 @@ def test_a_job_leaves_no_process_of_its_own_running_and_ends_no_other(behaviour,
     with ExitStack() as stack:
         with processes.running([sys.executable, "-c", STARTS_AN_APPLICATION, path, behaviour], {}) as job:
             bystander = stack.enter_context(subprocess.Popen(["cat"], stdin=subprocess.PIPE))
+            stack.callback(bystander.kill)
             pipe = stack.enter_context(path.open())
             assert pipe.readline() == "started\n"
             if behaviour == "exits":
                 job.wait(60)
         has_ended, _, _ = select.select([pipe], [], [], 30)
         assert has_ended, "the pipe stays open for as long as any process of the application runs"
-        assert bystander.poll() is None
+        bystander.communicate(timeout=30)
+        assert bystander.returncode == 0
 
 
 @pytest.mark.integration

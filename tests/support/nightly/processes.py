@@ -1,7 +1,8 @@
-"""Starts the process of a job, and ends everything that the job has started.
+"""Starts the process of a job, and ends the processes that the job has left.
 
 JVMs and applications run in sessions of their own, and can outlive their parent. So neither the process group nor the
-process tree has all of them. They are recognised by an environment variable that they inherit.
+process tree has all of them. They are recognised by an environment variable that they inherit. A process that
+lacks this variable is found only through its parent or its process group.
 """
 
 import os
