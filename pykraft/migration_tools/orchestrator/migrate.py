@@ -13,6 +13,7 @@ import trio
 from pykraft.client.quorum import NodeRequestError
 from pykraft.migration_tools.findings import Finding, blockers
 from pykraft.migration_tools.orchestrator.agents import POLL_INTERVAL_S, AgentsCluster
+from pykraft.migration_tools.orchestrator.backlog import BacklogTrend
 from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
@@ -104,6 +105,7 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
     port, phases = await cluster.connected(), GOALS[goal]
     await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
     progress.phase, changed_s, since_s, looked_s = phases[0].name, None, trio.current_time(), -math.inf
+    trend = BacklogTrend(timeout_s)
     while trio.current_time() - since_s < timeout_s:
         state = await read_state(port)
         if state.reached == goal:
@@ -120,6 +122,7 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
             progress.begin()
         if is_news or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
             step, looked_s = await _look(cluster, phases, progress), trio.current_time()
+            step = trend.advised(step, looked_s)
             if step.wait_s > timeout_s:
                 progress.report(f"{step.reasons[0]}: the agents finalize after that, unless you set another goal")
                 return Outcome.TIMED_OUT

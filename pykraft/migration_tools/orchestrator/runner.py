@@ -16,6 +16,7 @@ from pykraft.client.quorum import NodeRequestError
 from pykraft.common.formats import FormatVersionError
 from pykraft.errors import is_expected
 from pykraft.migration_tools.findings import Finding, Severity, blockers
+from pykraft.migration_tools.orchestrator.backlog import BacklogTrend
 from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
@@ -184,20 +185,14 @@ class _StallClock:
 
     def __init__(self) -> None:
         self.seconds = 0.0
-        self.has_backlog_shrunk = False
-        self._peak_backlog = self._least_backlog = 0
+        self._least_backlog = math.inf
 
-    def observe(self, backlog: int) -> None:
-        """Reset the clock if the backlog is the smallest since its peak. A backlog that only wavers is no progress."""
-        if backlog > self._peak_backlog:
-            if not self._peak_backlog:
-                self.seconds = 0.0
-            self._peak_backlog = self._least_backlog = backlog
-            self.has_backlog_shrunk = False
-        elif 0 < backlog < self._least_backlog:
-            self._least_backlog = backlog
+    def count(self, step: Step, seconds: float) -> None:
+        if step.backlog and step.backlog < self._least_backlog:
+            self._least_backlog = step.backlog
             self.seconds = 0.0
-            self.has_backlog_shrunk = True
+        else:
+            self.seconds += seconds
 
 
 class Runner:
@@ -230,6 +225,7 @@ class Runner:
         self._last_poll_s = 0.0
         self._may_stand_by = may_stand_by
         self._stall = _StallClock()
+        self._trend = BacklogTrend(timeout_s)
         self._was_held_back = False
         self._cluster, self._executor, self._phases, self._timeout_s = cluster, executor, phases, timeout_s
         self._approver, self._scope = approver, scope
@@ -383,13 +379,9 @@ class Runner:
 
         Return False if the run should stop waiting. `begun_s` is the time at which the last poll began.
         """
-        step = self._cluster.worded(step)
+        step = self._cluster.worded(self._trend.advised(step, trio.current_time()))
         is_over = waited_s >= self._timeout_s
-        self._stall.observe(step.backlog)
-        has_recent_progress = self._stall.seconds < min(NORMAL_RESTART_S, self._timeout_s / 2)
-        is_catching_up = step.backlog > 0 and self._stall.has_backlog_shrunk and has_recent_progress
-        is_stalled = self._stall.seconds >= NORMAL_RESTART_S or (is_over and not is_catching_up)
-        reasons = step.all_reasons if is_stalled else list(step.reasons)
+        reasons = step.all_reasons if is_over or self._stall.seconds >= NORMAL_RESTART_S else list(step.reasons)
         if step.wait_s > self._timeout_s:
             self._progress.report(f"{step.reasons[0]}: run the command again after that")
             return False
@@ -400,16 +392,12 @@ class Runner:
         if is_over:
             for reason in reasons:
                 self._progress.report(f"ERROR: {reason}")
-            if is_catching_up:
-                advice = "replicas are still joining the ISR, so run again with a longer timeout"
-            else:
-                advice = "resolve each ERROR above, then run again"
-            self._progress.report(f"timed out after {self._timeout_s:g} s: {advice}")
+            self._progress.report(f"timed out after {self._timeout_s:g} s: resolve each ERROR above, then run again")
             return False
         await self._pause(begun_s)
         is_expected_to_last = step.wait_s > 0 or (step.is_locked_out and self._may_stand_by)
         if not is_expected_to_last:
-            self._stall.seconds += trio.current_time() - begun_s
+            self._stall.count(step, trio.current_time() - begun_s)
         return True
 
     def _or_remedy(self, step: Step, now_s: float) -> Step:

@@ -161,6 +161,10 @@ class Wait(Enum):
         "start the brokers of their replicas, or reassign the partitions",
         code=Code.UNDER_REPLICATED,
     )
+    JOINING_ISR = _Row(
+        "the brokers of these replicas run, and replicas are still joining the ISR",
+        "wait for them. If the run times out, repeat it with a longer timeout",
+    )
     STUCK_ISR = _Row(
         "the brokers of these replicas run, but the leaders do not add them to the ISR",
         "if kafka-log-dirs shows no lag, restart the leader, broker {leaders}, by hand, one at a time: its partitions"

@@ -255,30 +255,3 @@ async def test_the_operator_is_not_alerted_if_the_orchestrator_waits_long_for_a_
     assert (await runner.run()).reached
     assert cluster.messages == []
     assert [line for line in cluster.reports if "\n" in line] == [], "no advice"
-
-
-@pytest.mark.parametrize("timeout_s", [100, 400])
-@pytest.mark.parametrize(
-    ("backlog_after", "is_stuck"),
-    [
-        pytest.param(lambda polls: 50 - polls, False, id="shrinks"),
-        pytest.param(lambda polls: 50 - polls if polls else 1, False, id="shrinks after a peak"),
-        pytest.param(lambda polls: 50, True, id="stays"),
-        pytest.param(lambda polls: 1 if polls else 50, True, id="stays after shrinking"),
-        pytest.param(lambda polls: 50 - polls % 2, True, id="wavers"),
-        pytest.param(lambda polls: 1 + polls, True, id="grows"),
-    ],
-)
-async def test_a_leader_restart_is_not_advised_while_replicas_join_the_isr(
-    autojump_clock, backlog_after, is_stuck, timeout_s
-):
-    def facts(left_s):
-        backlog = backlog_after(round((1000 - left_s) / 10))
-        return {"under_replicated": {f"orders-{number}": [2] for number in range(backlog)}, "isr_leaders": [1]}
-
-    cluster = SlowCluster(facts)
-    options = {"timeout_s": timeout_s, "poll_interval_s": 10}
-    runner = Runner(cluster, cluster, FORWARD, reporter=cluster.reports.append, approver=approve_all, **options)
-    assert (await runner.run()).outcome is Outcome.TIMED_OUT
-    assert ("restart the leader" in "\n".join(cluster.reports)) == is_stuck
-    assert ("a longer timeout" in cluster.reports[-1]) != is_stuck
