@@ -5,7 +5,7 @@ from contextlib import closing, contextmanager
 from pykraft.conformance.endpoint.messages import message
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import properties_text
-from pykraft.lab.readiness import wait_usable
+from pykraft.lab.readiness import wait_started, wait_usable
 from pykraft.protocol.api import ApiKey
 from tests.wire.sides import CLUSTER_ID, CONTROLLER_ID, DEADLINE_S, SETTINGS, Side, kafka_cluster
 
@@ -21,11 +21,17 @@ SAMPLE = dict.fromkeys(SETTINGS) | {
 """Kafka's sample settings. None keeps Kafka's default, such as no authorizer and a 3 s initial rebalance delay."""
 
 
+def _wait_ready(brokers):
+    """Wait until the brokers list each other. `wait_usable` alone leaves out a broker that is still starting."""
+    assert wait_started(brokers, DEADLINE_S)
+    wait_usable(dict(enumerate(brokers, 1)), DEADLINE_S)
+
+
 @contextmanager
 def sample_kafka(directory, brokers, release):
     """Start a Kafka cluster with the sample settings, and yield the first broker's address."""
     with kafka_cluster(directory, brokers, release, SAMPLE) as (nodes, _):
-        wait_usable(dict(enumerate(nodes, 1)), DEADLINE_S)
+        _wait_ready(nodes)
         yield nodes[0].address
 
 
@@ -34,9 +40,9 @@ def with_zookeeper(directory, release):
     """Yield the addresses of two brokers in ZooKeeper mode."""
     with Lab(directory, release) as lab:
         zookeeper = lab.zookeeper().address
-        brokers = {node_id: lab.zk_broker(node_id, zookeeper) for node_id in (1, 2)}
-        wait_usable(brokers, DEADLINE_S)
-        yield ",".join(broker.address for broker in brokers.values())
+        brokers = [lab.zk_broker(node_id, zookeeper) for node_id in (1, 2)]
+        _wait_ready(brokers)
+        yield ",".join(broker.address for broker in brokers)
 
 
 @contextmanager
@@ -70,5 +76,5 @@ def with_sasl_and_acls(directory, release):
         with closing(Side(brokers[0].address, is_kafka=True)) as side:
             side.exchange(message(ApiKey.CREATE_ACLS, creations=acls), 3)
         brokers += [lab.kraft_broker(node_id, CLUSTER_ID, voters, extra=of_brokers) for node_id in (2, 3)]
-        wait_usable(dict(enumerate(brokers, 1)), DEADLINE_S)
+        _wait_ready(brokers)
         yield ",".join(f"127.0.0.1:{broker.sasl_port}" for broker in brokers)
