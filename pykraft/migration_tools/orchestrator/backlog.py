@@ -11,24 +11,27 @@ from pykraft.migration_tools.orchestrator.steps import Step
 from pykraft.migration_tools.orchestrator.waits import Wait
 
 _COMPARED_S: Final = 60.0
-"""The backlog has shrunk if it is smaller than in every poll of this period, so one that only wavers has not."""
+"""The backlog has shrunk if it is smaller than in every poll of this period, so a dip while it grows is ignored."""
 _RECENT_S: Final = 120.0
 """For this long after the backlog has shrunk, replicas count as catching up. A short timeout shortens it."""
 
 
 class BacklogTrend:
-    """Follows the number of under-replicated partitions over the polls of a run."""
+    """Follows the number of under-replicated partitions over the polls between two steps of a run."""
 
     def __init__(self, timeout_s: float) -> None:
         self._recent_s = min(_RECENT_S, timeout_s / 2)
         self._backlogs_by_time: dict[float, int] = {}
         self._shrunk_at_s = -math.inf
+        self._lows: set[int] = set()
 
     def advised(self, step: Step, now_s: float) -> Step:
         """Record a step's backlog. Return the step, without the advice to restart a leader if the backlog shrinks."""
         if not step.backlog:
             return step
-        if step.backlog < min(self._backlogs_by_time.values(), default=0):
+        is_low = step.backlog < min(self._backlogs_by_time.values(), default=0)
+        if is_low and step.backlog not in self._lows:  # A replica that keeps leaving the ISR repeats the same low.
+            self._lows.add(step.backlog)
             self._shrunk_at_s = now_s
         kept = {at_s: backlog for at_s, backlog in self._backlogs_by_time.items() if now_s - at_s < _COMPARED_S}
         self._backlogs_by_time = kept | {now_s: step.backlog}

@@ -119,6 +119,7 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
         is_news = state.changed_s != changed_s
         if is_news:
             changed_s, since_s = state.changed_s, trio.current_time()
+            trend = BacklogTrend(timeout_s)
             progress.begin()
         if is_news or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
             step, looked_s = await _look(cluster, phases, progress), trio.current_time()

@@ -295,6 +295,7 @@ class Runner:
             else:
                 totals.restarts += step.action is Action.CHANGE
                 await self._execute(step)
+                self._trend = BacklogTrend(self._timeout_s)
                 progress_s, ready_s, is_fetched = trio.current_time(), None, False
 
     def _begins_anew(self, step: Step) -> bool:

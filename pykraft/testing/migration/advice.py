@@ -43,6 +43,7 @@ _REMEDIES: Final = {
     ),
     Wait.FINALIZING: 'complete it with advance("finalized")',
     Wait.FORMATTED_FOR_KRAFT: Wait.FORMATTED_FOR_KRAFT.value.remedy,
+    Wait.JOINING_ISR: "give the call a longer timeout",
     Wait.STUCK_ISR: "a leader does not repeat a rejected AlterPartition: restart broker {leaders}",
 }
 """Maps a reason why the migration waits to advice for a test's author. Unlisted reasons get no advice."""

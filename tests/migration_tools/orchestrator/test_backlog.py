@@ -22,6 +22,7 @@ pytestmark = pytest.mark.parametrize(
         pytest.param(lambda polls: 50, True, id="stays"),
         pytest.param(lambda polls: 1 if polls else 50, True, id="stays after shrinking"),
         pytest.param(lambda polls: 50 - polls % 2, True, id="wavers"),
+        pytest.param(lambda polls: 5 if polls % 9 == 1 else 6, True, id="wavers slowly"),
         pytest.param(lambda polls: 10 + polls + 2 * (polls % 2), True, id="grows with dips"),
     ],
 )
