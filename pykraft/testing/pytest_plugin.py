@@ -453,12 +453,17 @@ def pytest_runtest_setup() -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Iterator[None]:
-    """Record which controllers and clusters a fixture starts and, if tests share it, the existing fault rules."""
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest) -> Iterator[None]:
+    """Record which controllers and clusters a fixture starts and, if tests share it, the existing fault rules.
+
+    A fixture that raises or skips gets no teardown, so its rules end with the current test, whatever its scope.
+    """
     before = set(watching.started) if (watching := _loaded()) else set()
-    yield
+    outcome: Any = yield
+    if has_failed := outcome.excinfo is not None:
+        request.config.stash[_HAS_FAILED_SET_UP] = True
     if watching := _loaded():
-        watching.note_fixture(fixturedef.argname, before, is_shared=fixturedef.scope != "function")
+        watching.note_fixture(fixturedef.argname, before, is_shared=fixturedef.scope != "function" and not has_failed)
 
 
 @pytest.hookimpl(trylast=True, specname="pytest_runtest_setup")
@@ -496,7 +501,8 @@ def pytest_runtest_teardown_failed(item: pytest.Item) -> Iterator[None]:
     After an error in a teardown, pytest also skips the hook above.
     """
     outcome: Any = yield
-    has_fixture_failed = outcome.excinfo is not None or item.stash.get(_HAS_FAILED_SET_UP, False)
+    has_fixture_failed = outcome.excinfo is not None or item.config.stash.get(_HAS_FAILED_SET_UP, False)
+    item.config.stash[_HAS_FAILED_SET_UP] = False
     if has_fixture_failed and (watching := _loaded()):
         watching.remove_rules_of_test()
 
@@ -531,8 +537,6 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     """
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
-    if report.when == "setup":  # A fixture that skips the test, or is expected to fail, gets no teardown either.
-        item.stash[_HAS_FAILED_SET_UP] = call.excinfo is not None
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.when == "call" and not report.skipped and any(mark.name in _FIXTURES for mark in item.own_markers):

@@ -193,6 +193,8 @@ def test_interrupted(kafka_migration, number):
 def test_that_is_not_reached():
     pass
 """,
+        # A signal can arrive between `open()` and its `with` block, and Python then warns of an unclosed file.
+        "-Wignore:unclosed file:ResourceWarning",
     )
     assert "! KeyboardInterrupt !" in printed
     assert " 1 failed in " in printed
@@ -218,7 +220,7 @@ def client(c):
     c.on("CreateTopics", drop=True)
     raise TimeoutError("the client did not connect")
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def missing_client(c):
     c.on("CreateTopics", drop=True)
     pytest.skip("the client is not installed")
