@@ -19,6 +19,7 @@ pytestmark = pytest.mark.parametrize(
         pytest.param(lambda polls: 50 - polls // 4, False, id="shrinks slowly"),
         pytest.param(lambda polls: 50 - polls if polls else 1, False, id="shrinks after a peak"),
         pytest.param(lambda polls: 2 if polls == 1 else 50 - polls, False, id="shrinks a second time"),
+        pytest.param(lambda polls: 30 - polls % 21, False, id="shrinks twice through the same values"),
         pytest.param(lambda polls: 50, True, id="stays"),
         pytest.param(lambda polls: 1 if polls else 50, True, id="stays after shrinking"),
         pytest.param(lambda polls: 50 - polls % 2, True, id="wavers"),
