@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -69,6 +69,8 @@ class Recorder:
         self._input = written
         self._starts = Starts()
         self._redeliveries = Redeliveries()
+        self._redeliveries_to_running = Redeliveries()
+        """The redeliveries since the last restart at which no instance of the application kept running."""
         self._authenticated: set[tuple[int, str]] = set()
         self._incarnations: dict[tuple[int, str], int] = {}
         """By (broker id, peer address), the number of application restarts before a connection's latest request.
@@ -120,10 +122,12 @@ class Recorder:
         inputs = () if self._input is None else self._input.acknowledged
         self.ledger.on_handover(occasion, self.now_s(), inputs[-1].key.topic_id if inputs else b"", killed_after_s)
 
-    def on_restart(self, open_peers: Container[str] = (), killed_after_s: float | None = None) -> None:
+    def on_restart(self, open_peers: Collection[str] = (), killed_after_s: float | None = None) -> None:
         """Record that an application instance was stopped. `open_peers` are the connections of the other instances."""
         self.on_handover(Occasion.RESTART, killed_after_s)
         self.ledger.on_restart(open_peers)
+        if not open_peers:
+            self._redeliveries_to_running = Redeliveries()
 
     def on_resume(self) -> None:
         """Record that a paused application instance resumes, after other members have taken over its partitions."""
@@ -218,6 +222,8 @@ class Recorder:
                 )
                 attempt.tokens = self._tokens_in([bytes(data.records)])
                 attempt.may_be_reprocessed = self._redeliveries.may_explain(named[0], attempt.tokens, now_s)
+                held = self._redeliveries_to_running if self._is_current(exchange) else self._redeliveries
+                attempt.may_be_held_twice = held.may_explain(named[0], attempt.tokens, now_s)
                 if (result := results.get((topic.name, topic.topic_id, data.index))) is None:
                     attempt.error = NO_RESPONSE if request.acks else None
                 elif result.error_code:
@@ -296,7 +302,8 @@ class Recorder:
             if result is not None and fetched.sent:
                 tokens = self._tokens_in(split_batches(bytes(result.records)))
                 has_repeats = self.ledger.consumers.records_redelivered > redelivered
-                self._redeliveries.on_fetch(named[0], tokens, now_s, has_repeats=has_repeats)
+                for redeliveries in (self._redeliveries, self._redeliveries_to_running):
+                    redeliveries.on_fetch(named[0], tokens, now_s, has_repeats=has_repeats)
             if result is not None and self._is_current(exchange):
                 self.ledger.on_return(now_s)
                 if fetched.sent:

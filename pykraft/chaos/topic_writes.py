@@ -200,12 +200,24 @@ def _is_resent(first: Send, second: Send) -> bool:
     return is_equal and a.error is not None and a is not b
 
 
+def _may_stem_from_two_deliveries(sends: list[Send]) -> bool:
+    """Return whether redelivered input may explain why a record was sent several times.
+
+    A new process may send its predecessor's stored result, and then its own. So a delivery to the predecessor counts
+    too, unless the sends look like the retries of a producer without idempotence: failures, and then one success.
+    """
+    attempts = [send.attempt for send in sends]
+    if successes(sends) == sends[-1:] and not any(attempt.is_idempotent for attempt in attempts):
+        return any(attempt.may_be_held_twice for attempt in attempts)
+    return any(attempt.may_be_reprocessed for attempt in attempts)
+
+
 def _retried(
     sends: list[Send], copies: list[_Place], meant: int, order: Callable[[PartitionWrites], _Order]
 ) -> Iterator[Evidence | Doubt]:
     # Most clients keep the timestamp in a retry. With a new one, the application may have processed its input again.
     has_new_timestamps = len({send.made_s for send in sends}) > 1
-    if has_new_timestamps and any(send.attempt.may_be_reprocessed for send in sends):
+    if has_new_timestamps and _may_stem_from_two_deliveries(sends):
         if len(copies) > meant:
             yield _RETRY_OR_REPROCESSING
         return

@@ -80,6 +80,8 @@ class Attempt:
     tokens: tuple[int, ...] = ()
     may_be_reprocessed: bool = False
     """Whether a record in this batch may stem from input that was delivered twice."""
+    may_be_held_twice: bool = False
+    """Like `may_be_reprocessed`, but without the deliveries to processes that had all ended before this batch."""
 
     def made_s(self, position: int) -> float:
         """Estimate when the application sent a record: its timestamp if plausible, else the batch's arrival time."""

@@ -358,6 +358,38 @@ def test_output_repeated_after_a_redelivery_is_not_assumed_to_be_a_retry(s, deli
     assert [check.result for check in s.report().checks if check.kind == "duplicated"] == [result]
 
 
+@pytest.mark.parametrize(
+    ("other_instances", "later_deliveries", "result"),
+    [((), 1, "failed"), ((), 2, "not_checked"), (("127.0.0.1:1",), 1, "not_checked")],
+)
+def test_a_delivery_to_a_process_that_has_ended_does_not_excuse_a_retry_of_its_successor(
+    s, other_instances, later_deliveries, result
+):
+    s.write(*all_but(7))
+    s.deliver(7)
+    s.recorder.on_restart(other_instances)
+    s.port += 1
+    s.now_s = 1001
+    for _ in range(later_deliveries):
+        s.deliver(7)
+    s.send(TOKENS.text(7), SILENCE, stores=True)
+    s.now_s = 1002
+    s.write(7)
+    assert [check.result for check in s.report().checks if check.kind == "duplicated"] == [result]
+
+
+def test_two_unanswered_writes_after_a_restart_may_be_the_results_of_two_processes(s):
+    s.write(*all_but(7))
+    s.deliver(7)
+    s.recorder.on_restart()
+    s.port += 1
+    s.deliver(7)
+    for _ in range(2):
+        s.now_s += 1
+        s.send(TOKENS.text(7), SILENCE, stores=True)
+    assert [check.result for check in s.report().checks if check.kind == "duplicated"] == ["not_checked"]
+
+
 def test_the_duplicate_check_does_not_pass_if_a_slow_write_is_repeated_around_a_restart(s):
     s.write(*all_but(7))
     s.write(7, 7, age_s=2)
