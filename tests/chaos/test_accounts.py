@@ -110,7 +110,7 @@ def test_an_application_kill_is_postponed_while_the_group_coordinator_is_frozen(
 def test_chaos_findings_match_the_events_logged_by_randomly_generated_applications(tmp_path):
     results = list(outcomes(tmp_path, {*seeds(100, nightly=100), GIVES_UP_IN_KAFKA_GO}))
     mistaken = [str(outcome) for outcome in results if outcome.mistakes]
-    harmed = [each for each in results if each.harm]
+    harmed = [each for each in results if each.harm and not each.hangs_invisibly]
     unexplained = [str(outcome) for outcome in harmed if not outcome.found or outcome.lacks_remedy]
     summary = "\n".join(
         [

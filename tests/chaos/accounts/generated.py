@@ -145,6 +145,7 @@ class Outcome(NamedTuple):
     report: ChaosReport
     possible: set
     needed: dict
+    has_committed: bool
 
     @property
     def found(self):
@@ -173,6 +174,17 @@ class Outcome(NamedTuple):
         return not any(words in reason for words in UNDECIDABLE)
 
     @property
+    def hangs_invisibly(self):
+        """Whether the application hung without a finding, but a correct application could send the same requests.
+
+        A producer that stops before a broker has seen a failure looks like one that is done. A filter that hangs before
+        its first commit looks like one that never commits. It is still a mistake if `stalled` passes in such a run.
+        """
+        may_be_done = self.case.shape == "producer" and not self.report.figures.failed_batches
+        may_never_commit = self.case.shape == "filter" and not self.has_committed
+        return "stalled" in self.harm and not self.found and (may_be_done or may_never_commit)
+
+    @property
     def false_remedies(self):
         """The advice in the report that the application's log contradicts.
 
@@ -188,6 +200,8 @@ class Outcome(NamedTuple):
         right = REMEDIES.get(self.case.flaw, ())
         if self.case.flaw == "gives-up" and self.harm == {"duplicated"}:  # This flaw also turns idempotence off.
             right = REMEDIES["no-idempotence"]
+        if self.case.flaw == "repeats" and "repeated" not in self.harm:  # This flaw causes no other harm.
+            return False
         return bool(self.harm and right) and not any(remedy in advice for remedy in right)
 
     def __str__(self):
@@ -283,6 +297,12 @@ def is_stuck_at_a_former_leader(directory, last_orders):
     return any(str(partition) in failing and order not in received for partition, order in last_orders.items())
 
 
+def is_stuck_in_kafkajs(case, directory, last_orders):
+    """Return whether kafkajs never delivered the last orders. It can stall without an error for the application."""
+    received = {value for event, value in events_in(directory) if event == "received"}
+    return case.library == "kafkajs" and not received.issuperset(last_orders.values())
+
+
 def possible_harm(case, directory, invoices, last_orders):
     """Return the kinds of finding that may be true, although the application's own log cannot prove them."""
     events = events_in(directory)
@@ -295,7 +315,11 @@ def possible_harm(case, directory, invoices, last_orders):
     possible = {
         # The further copy is that of a retry, or that of a send whose result a kill has hidden.
         "duplicated": case.flaw in ("acks-1", "no-idempotence") and invoices - acknowledged,
-        "stalled": has_moved_back or is_stuck_at_a_former_leader(directory, last_orders),
+        "stalled": (
+            has_moved_back
+            or is_stuck_at_a_former_leader(directory, last_orders)
+            or is_stuck_in_kafkajs(case, directory, last_orders)
+        ),
     }
     return {kind for kind, each in possible.items() if each}
 
@@ -387,7 +411,8 @@ def run(case, directory, words, settings=(), **changes):
         orders -= Counter(written.tokens.text(record.number) for record in written.further)
     harm = harm_of(case, options, directory, orders, invoices, rejected) | ({"crashed"} if crash else set())
     possible = possible_harm(case, directory, invoices, last_orders)
-    return Outcome(case, harm, report, possible, needed_remedies(case, directory))
+    has_committed = any(event == "committed" for event, _ in events_in(directory))
+    return Outcome(case, harm, report, possible, needed_remedies(case, directory), has_committed)
 
 
 def outcomes(directory, seeds):
