@@ -58,7 +58,12 @@ class TopicWrites:
         self._in_place = {each for writes, each in self._attempts if writes.is_in_place(each)}
         self._unsettled = [each for each in self._attempts if each[1] not in self._in_place]
         self._stored = Counter(c for writes in partitions for _, each in writes.committed() for c in each.contents)
-        self._success_s = {(writes, a.incarnation): a.arrived_s for writes, a in self._attempts if a.error is None}
+        self._first_write_s = {each.sequence.producer_id: each.arrived_s for _, each in reversed(self._attempts)}
+        self._success_s = defaultdict[tuple[PartitionWrites, int], dict[int, float]](dict)
+        """By partition and number of earlier restarts, the time of each producer id's last successful write."""
+        for writes, each in self._attempts:
+            if each.error is None:
+                self._success_s[writes, each.incarnation][each.sequence.producer_id] = each.arrived_s
         habits = Habits.of(self._in_place, may_reprocess=may_reprocess)
         questionable = self._questionable_sends()
         self._once, self._is_ambiguous = logical_records(questionable, self._stored, habits)
@@ -159,8 +164,16 @@ class TopicWrites:
             yield _evidence("lost", what, *_explain_loss(send), attempt, _Place(send.writes, send.offset))
 
     def _has_later_success(self, send: Send) -> bool:
-        """Return whether the application wrote to the partition successfully after a send, with no restart between."""
-        return self._success_s.get((send.writes, send.attempt.incarnation), 0) > send.attempt.ended_s
+        """Return whether a send's producer, or a newer one, later wrote to the partition, with no restart between.
+
+        Any other producer may belong to another instance. Producers without idempotence cannot be told apart.
+        """
+        failed = send.attempt
+        return any(
+            success_s > failed.ended_s
+            for producer_id, success_s in self._success_s[send.writes, failed.incarnation].items()
+            if producer_id == failed.sequence.producer_id or self._first_write_s[producer_id] > failed.ended_s
+        )
 
     def _had_time_to_retry(self, send: Send) -> bool:
         return send.attempt.incarnation == self._restarts or self._has_later_success(send)
