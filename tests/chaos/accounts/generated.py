@@ -182,7 +182,8 @@ class Outcome(NamedTuple):
         """
         may_be_done = self.case.shape == "producer" and not self.report.figures.failed_batches
         may_never_commit = self.case.shape == "filter" and not self.has_committed
-        return "stalled" in self.harm and not self.found and (may_be_done or may_never_commit)
+        has_only_hung = self.harm - {"abandoned"} == {"stalled"}  # A producer that stops also gives up its record.
+        return has_only_hung and not self.found and (may_be_done or may_never_commit)
 
     @property
     def false_remedies(self):
@@ -298,9 +299,9 @@ def is_stuck_at_a_former_leader(directory, last_orders):
 
 
 def is_stuck_in_kafkajs(case, directory, last_orders):
-    """Return whether kafkajs never delivered the last orders. It can stall without an error for the application."""
+    """Return whether kafkajs delivered the last order of no partition. It can stall without raising an error."""
     received = {value for event, value in events_in(directory) if event == "received"}
-    return case.library == "kafkajs" and not received.issuperset(last_orders.values())
+    return case.library == "kafkajs" and received.isdisjoint(last_orders.values())
 
 
 def possible_harm(case, directory, invoices, last_orders):
