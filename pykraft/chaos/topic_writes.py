@@ -18,12 +18,23 @@ from typing import Final, NamedTuple
 from pykraft.chaos import remedies
 from pykraft.chaos.evidence import Doubt, Evidence, Kind
 from pykraft.chaos.harms import Harm
-from pykraft.chaos.repetitions import Habits, Send, by_turn, logical_records, repeated_only_by_redelivery, successes
+from pykraft.chaos.repetitions import (
+    BACKOFF_S_MAX,
+    Habits,
+    Send,
+    by_turn,
+    logical_records,
+    repeated_only_by_redelivery,
+    successes,
+)
 from pykraft.chaos.writes import Attempt, BatchSequence, Fingerprints, PartitionWrites
 
 ACKS_ALL: Final = -1
 COPIES_MAX: Final = 100
 """A key and value that are stored more often than this count as repeated on purpose."""
+_FAILED_BEFORE_RESTART: Final = (
+    "had a failed send before a restart; only its log can show whether it had given the record up"
+)
 _RETRY_OR_REPROCESSING: Final = Doubt(
     ("duplicated",), "a record was retried or processed again, around a restart or a rebalance"
 )
@@ -58,12 +69,8 @@ class TopicWrites:
         self._in_place = {each for writes, each in self._attempts if writes.is_in_place(each)}
         self._unsettled = [each for each in self._attempts if each[1] not in self._in_place]
         self._stored = Counter(c for writes in partitions for _, each in writes.committed() for c in each.contents)
-        self._first_write_s = {each.sequence.producer_id: each.arrived_s for _, each in reversed(self._attempts)}
-        self._success_s = defaultdict[tuple[PartitionWrites, int], dict[int, float]](dict)
-        """By partition and number of earlier restarts, the time of each producer id's last successful write."""
-        for writes, each in self._attempts:
-            if each.error is None:
-                self._success_s[writes, each.incarnation][each.sequence.producer_id] = each.arrived_s
+        self._success_s = {(writes, a.incarnation): a.arrived_s for writes, a in self._attempts if a.error is None}
+        self._last_write_s = {each.sequence.producer_id: each.arrived_s for _, each in self._attempts}
         habits = Habits.of(self._in_place, may_reprocess=may_reprocess)
         questionable = self._questionable_sends()
         self._once, self._is_ambiguous = logical_records(questionable, self._stored, habits)
@@ -164,19 +171,21 @@ class TopicWrites:
             yield _evidence("lost", what, *_explain_loss(send), attempt, _Place(send.writes, send.offset))
 
     def _has_later_success(self, send: Send) -> bool:
-        """Return whether a send's producer, or a newer one, later wrote to the partition, with no restart between.
-
-        Any other producer may belong to another instance. Producers without idempotence cannot be told apart.
-        """
-        failed = send.attempt
-        return any(
-            success_s > failed.ended_s
-            for producer_id, success_s in self._success_s[send.writes, failed.incarnation].items()
-            if producer_id == failed.sequence.producer_id or self._first_write_s[producer_id] > failed.ended_s
-        )
+        """Return whether the application wrote to the partition successfully after a send, with no restart between."""
+        return self._success_s.get((send.writes, send.attempt.incarnation), 0) > send.attempt.ended_s
 
     def _had_time_to_retry(self, send: Send) -> bool:
         return send.attempt.incarnation == self._restarts or self._has_later_success(send)
+
+    def _may_have_ended_in_backoff(self, send: Send) -> bool:
+        """Return whether a restart may have ended a producer before its retry, while another instance went on writing.
+
+        Producers without idempotence share one id, so any write of theirs counts as the same producer's.
+        """
+        failed = send.attempt
+        has_written_again = self._last_write_s[failed.sequence.producer_id] > failed.ended_s
+        others_went_on_s = self._success_s.get((send.writes, failed.incarnation), 0) - failed.ended_s
+        return failed.incarnation < self._restarts and not has_written_again and others_went_on_s < BACKOFF_S_MAX
 
     def _abandoned(self, sends: list[Send], *, is_stored: bool) -> Iterator[Evidence | Doubt]:
         first, last = sends[0].attempt, sends[-1].attempt
@@ -188,6 +197,8 @@ class TopicWrites:
         elif self._stored[content] and content in self._reprocessed:
             reason = f"producer {last.client!r} gave up a record, but an equal one is stored, and input came twice"
             yield Doubt(("abandoned",), reason)
+        elif self._may_have_ended_in_backoff(sends[-1]):
+            yield Doubt(("abandoned",), f"producer {last.client!r} {_FAILED_BEFORE_RESTART}")
         elif all(each.is_seen for each in sends):
             what = f"{{records}} {{were}} sent and never stored, after a Produce request got {first.error}"
             advice = remedies.RETRY
@@ -202,8 +213,7 @@ def _interrupted(failed: Attempt) -> Iterator[Doubt]:
     missing.
     """
     if not failed.tokens:
-        reason = "had a failed send before a restart; only its log can show whether it had given the record up"
-        yield Doubt(("abandoned",), f"producer {failed.client!r} {reason}")
+        yield Doubt(("abandoned",), f"producer {failed.client!r} {_FAILED_BEFORE_RESTART}")
 
 
 def _is_resent(first: Send, second: Send) -> bool:

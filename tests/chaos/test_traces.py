@@ -150,18 +150,18 @@ def test_the_abandoned_write_check_excuses_a_write_cut_off_by_a_restart_only_if_
 
 
 @pytest.mark.parametrize(
-    ("next_sequence", "is_abandoned"),
-    [((1, 1), False), ((2, 1), True), ((3, 0), True)],
+    ("next_sequence", "after_s", "result"),
+    [((1, 1), 0.1, "not_checked"), ((2, 1), 0.1, "failed"), ((3, 0), 5, "failed")],
     ids=["another instance", "the same producer", "a replacement"],
 )
-def test_another_instances_write_does_not_show_that_a_killed_producer_had_given_up(s, next_sequence, is_abandoned):
+def test_another_instances_write_does_not_show_that_a_killed_producer_had_given_up(s, next_sequence, after_s, result):
     s.write(6, sequence=(1, 0))
     s.write(7, error="NOT_LEADER_OR_FOLLOWER", sequence=(2, 0))
-    s.now_s += 0.1
+    s.now_s += after_s
     s.write(8, sequence=next_sequence)
     s.recorder.on_restart()
     s.write(*all_but(6, 7, 8))
-    assert any(found.advice == remedies.RETRY for found in s.report(is_strict=True).findings) == is_abandoned
+    assert [check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned"] == [result]
 
 
 @pytest.mark.parametrize("has_heartbeats", [False, True])
