@@ -64,6 +64,8 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix=f"pykraft-{options.kind}-") as directory:
         python, wanted = f"{directory}/bin/python", requirements(options.kind)
         install = [python, "-m", "pip", "install", "--quiet", "--no-compile", "--no-warn-conflicts"]
+        # An old pip otherwise installs a source release without the list of files that tools/installation reads.
+        install.append("--use-pep517")
         last = [each for each in wanted if each.startswith(INSTALLED_LAST)]
         for command in (
             [newest_python() if options.kind == "newest" else sys.executable, "-m", "venv", directory],
