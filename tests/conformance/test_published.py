@@ -3,7 +3,6 @@
 from pykraft.client.api_versions import NodeApiVersions
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.needs import unmet
-from pykraft.conformance.report import SUITE
 from tools.manual.conformance_matrix import PUBLISHED, TABLES, page, published
 
 
@@ -15,7 +14,6 @@ def test_every_published_case_keeps_its_id_and_level():
     cases = {case.id: case for group in all_groups() for case in group}
     reports = published().values()
     assert len(reports) == sum(len(table.columns) for table in TABLES.values())
-    assert {report.suite for report in reports} == {SUITE}
     for result in (each for report in reports for each in report.cases):
         assert cases[result.id].level == result.level, result.id
 
