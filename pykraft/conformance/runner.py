@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import shlex
 import traceback
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -46,6 +47,8 @@ The limit is needed because some cases read a large cluster's whole metadata log
 """
 NO_CONNECTION: Final = "no connection"
 """The reason for skipping all cases after one that could not connect to the target."""
+RAN_WITHOUT: Final = "ran without "
+"""The start of the note of a case that passed although a part of its set-up was impossible."""
 UNREACHABLE: Final = "the target accepts no more connections"
 
 
@@ -124,6 +127,12 @@ class Selection:
         cases = [case for group in groups for case in group]
         for pattern in (*self.run, *self.skip, *listed):
             if not any(_matches_pattern(case.id, pattern) for case in cases):
+                if "," in pattern and pattern in (*self.run, *self.skip):
+                    flag = "--case" if pattern in self.run else "--skip"
+                    repeated = [word for part in pattern.replace(",", " ").split() for word in (flag, part)]
+                    raise SelectionError(
+                        f"there is no case {pattern}: give {flag} once for each, as in {shlex.join(repeated)}"
+                    )
                 meant = _meant_case(pattern, [case.id for case in cases])
                 hint = f"did you mean {meant}? " if meant else ""
                 raise SelectionError(f"there is no case {pattern}: {hint}`pykraft conformance list` prints all")
@@ -331,7 +340,7 @@ async def _run(case: Case[T], target: T) -> Result:
                 ):
                     await case.check(target)
                 if omissions:
-                    fields["reason"] = "ran without " + "; ".join(
+                    fields["reason"] = RAN_WITHOUT + "; ".join(
                         f"{part} ({why})" for part, why in dict(omissions).items()
                     )
                 if departures:

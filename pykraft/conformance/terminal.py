@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -28,7 +29,7 @@ from pykraft.conformance.report import (
     reason,
 )
 from pykraft.conformance.rows import table
-from pykraft.conformance.runner import Watcher
+from pykraft.conformance.runner import RAN_WITHOUT, Watcher
 from pykraft.conformance.transcript import text_lines
 from pykraft.image.metadata_version import MetadataVersion
 
@@ -109,6 +110,7 @@ def report_lines(report: Report, again: Callable[[str], str], *, verbose: bool =
         _top_causes(report),
         ability_lines(report),
         _groups(report, verbose=verbose),
+        _partial_passes(report),
         _failures(report, again, verbose=verbose),
         _notes(report),
         _summary(report),
@@ -220,9 +222,29 @@ def _groups(report: Report, *, verbose: bool) -> Iterator[Line]:
         seconds = sum(each.seconds for each in results)
         yield [(f"{f'{group} {report.groups[group]}':<48}", ""), (f"{seconds:6.1f} s  ", "quiet"), *_counts(results)]
         for result in results:
-            is_partial_pass = result.verdict is Verdict.PASS and result.reason is not None
-            if is_partial_pass or is_inconclusive(result) or (verbose and result.verdict not in _IN_FULL):
+            if is_inconclusive(result) or (verbose and result.verdict not in _IN_FULL):
                 yield _brief(result)
+
+
+def _partial_passes(report: Report) -> Iterator[Line]:
+    """Yield each note of the passed cases once, with the ids of its cases.
+
+    Notes that differ only in their numbers, such as the ids of each case's brokers, count as the same note.
+    """
+    alike: dict[str, dict[str, str]] = {}
+    for result in report.cases:
+        if result.verdict is Verdict.PASS and result.reason:
+            for note in _notes_of(result.reason):
+                alike.setdefault(re.sub(r"\d+", "", note), {})[result.id] = note
+    for notes in alike.values():
+        yield [("passed", "good"), (f", but {next(iter(notes.values()))}", "")]
+        yield from ([(f"  {line}", "quiet")] for line in _wrapped(list(notes)))
+
+
+def _notes_of(text: str) -> list[str]:
+    """Split `ran without A (why); B (why)` into a note for each part of the set-up."""
+    first, *others = re.split(r"(?<=\)); ", text)
+    return [first, *(f"{RAN_WITHOUT}{part}" for part in others)]
 
 
 def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> Iterator[Line]:
@@ -284,7 +306,7 @@ def _counts(results: Sequence[Result]) -> Line:
 def _brief(result: Result) -> Line:
     """Return one line for a case that is not shown in full."""
     word, tone = _SHOWN[result.verdict]
-    why = f" ({reason(result)})" if result.reason else ""
+    why = f" ({reason(result)})" if result.reason and result.verdict is not Verdict.PASS else ""
     return [(f"  {result.id:<9} ", ""), (word.removesuffix("s"), tone), (f": {result.title}{why}", "")]
 
 
