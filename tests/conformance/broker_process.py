@@ -1,4 +1,6 @@
-"""A simulated broker as a process of its own: `broker_process.py SERVER_PROPERTIES`.
+"""A simulated broker as a process of its own: `broker_process.py SERVER_PROPERTIES [KEY=VALUE ...]`.
+
+The further arguments are settings that a start script would add.
 
 It keeps nothing on disk, so it fails the cases about what survives a restart: B-FET-15, B-SHD-05 and B-SHD-06.
 """
@@ -36,7 +38,8 @@ def configured(properties: KafkaConfig) -> SimulatedBroker:
     )
     has_sasl = "sasl.enabled.mechanisms" in properties
     prefixes = (*OBEYED, "listener", "sasl.") if has_sasl else OBEYED
-    clients = broker.serve_clients({key: properties[key] for key in properties if key.startswith(prefixes)})
+    settings = {key: properties[key] for key in properties if key.startswith(prefixes)}
+    clients = broker.serve_clients(settings | dict(setting.split("=", 1) for setting in sys.argv[2:]))
     clients.metadata_fetcher.voters = voters
     clients.lifecycle.more_directories = {random_uuid(Random(str(each))): each for each in others}
     return broker

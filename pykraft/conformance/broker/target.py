@@ -21,6 +21,7 @@ from pykraft.conformance.broker.client import BrokerClient
 from pykraft.conformance.broker.cluster import BrokerCluster
 from pykraft.conformance.broker.process import BrokerProcess
 from pykraft.conformance.broker.requests import BrokerRequests
+from pykraft.conformance.broker.topic_defaults import needed_overrides
 from pykraft.conformance.broker.traffic import BrokerTraffic
 from pykraft.conformance.case import Case, FailedError, MissingApiError, SkippedError, omit, require, setting_up
 from pykraft.conformance.needs import unmet
@@ -126,6 +127,7 @@ class Broker:
         self._is_exit_known = False
         self._versions: NodeApiVersions | None = None
         """The APIs of the client listener, once a case has connected to the serving broker."""
+        self._topic_overrides: dict[str, str] | None = None
         self._hold: tuple[str, dict[str, Any]] | None = None
         """The API and options of the fault rule that keeps the broker from advancing to its next lifecycle stage."""
         self._holding: AsyncRule | None = None
@@ -405,6 +407,13 @@ class Broker:
             metadata_version=await self.controller.read(lambda image: image.metadata_version),
             api_versions={},
         )
+
+    async def topic_overrides(self) -> dict[str, str]:
+        """Return the configs that a topic of the suite must set. They are unknown until the broker accepts clients."""
+        accepts_clients = self.stage is BrokerStage.SERVING or self.MODE == "zk"
+        if self._topic_overrides is None and accepts_clients:
+            self._topic_overrides = await needed_overrides(self.client, self.id)
+        return self._topic_overrides or {}
 
     def _version_of_kafka(self) -> str | None:
         """Return the broker's ClientSoftwareVersion, or None unless its ClientSoftwareName is Apache Kafka's."""

@@ -15,7 +15,7 @@ from pykraft.conformance.broker.cluster import TIMEOUT_MS
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import expect, if_possible, one_of, only, require, setting_up
 from pykraft.image.model import PartitionRegistration
-from pykraft.log.batch import encode_batch, iter_headers, whole_batches
+from pykraft.log.batch import HEADER_SIZE, MAGIC, encode_batch, first_bad_batch, read_header, whole_batches
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequestData,
@@ -30,6 +30,7 @@ from pykraft.protocol.messages.create_partitions_request import (
 from pykraft.protocol.messages.create_topics_request import (
     CreatableReplicaAssignment,
     CreatableTopic,
+    CreatableTopicConfig,
     CreateTopicsRequestData,
 )
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
@@ -85,12 +86,13 @@ class Topic:
 
         First starts the peer brokers that host any of the replicas.
         """
+        configs = await _configs(broker)
         wanted = []
         for name, layout in zip(names or [cls.new_name() for _ in layouts], layouts, strict=True):
             for peer_id in sorted(set(chain.from_iterable(layout)) - {broker.id}):
                 await broker.cluster.peer(peer_id)
             assigned = [CreatableReplicaAssignment(index, list(replicas)) for index, replicas in enumerate(layout)]
-            wanted.append(CreatableTopic(name, -1, -1, assigned))
+            wanted.append(CreatableTopic(name, -1, -1, assigned, configs))
         partitions = []
         for created in (await broker.cluster.send(CreateTopicsRequestData(topics=wanted))).topics:
             with setting_up("creating a topic"):
@@ -104,9 +106,8 @@ class Topic:
     @classmethod
     async def create_as_client(cls, broker: Broker, name: str, partitions: int = 1) -> Topic:
         """Create a topic by sending CreateTopics to the broker. Raises FailedError."""
-        response = await broker.client.send(
-            CreateTopicsRequestData([CreatableTopic(name, partitions, 1)], timeout_ms=5000)
-        )
+        wanted = CreatableTopic(name, partitions, 1, configs=await _configs(broker))
+        response = await broker.client.send(CreateTopicsRequestData([wanted], timeout_ms=5000))
         expect(only(response.topics), name=name, error_code=ErrorCode.NONE)
         return cls(broker, name, response.topics[0].topic_id)
 
@@ -229,14 +230,11 @@ class Topic:
         async def check() -> None:
             response = await self.fetch(offset)
             expect(response, error_code=ErrorCode.NONE)
-            require(
-                value in (response.records or b""),
-                "FetchResponse.responses[].partitions[].records",
-                f"a record with {value!r}",
-                f"{len(response.records or b'')} bytes",
-            )
-            first = next(iter_headers(whole_batches(response.records or b"")), None)
-            found = first and first[1].base_offset
+            records, field = response.records or b"", "FetchResponse.responses[].partitions[].records"
+            require(value in records, field, f"a record with {value!r}", f"{len(records)} bytes")
+            is_intact = len(records) >= HEADER_SIZE and first_bad_batch(whole_batches(records)) is None
+            require(is_intact and read_header(records).magic == MAGIC, field, "record batches", "damaged bytes")
+            found = read_header(records).base_offset
             require(found == offset, f"first fetched offset of {self}", offset, found)
 
         await self.broker.eventually(check)
@@ -262,6 +260,11 @@ class Topic:
         )
         topic = FetchTopic(topic=self.name, topic_id=self.id, partitions=[wanted])
         return FetchRequestData(replica_id=replica_id, max_bytes=FETCH_BYTES, topics=[topic])
+
+
+async def _configs(broker: Broker) -> list[CreatableTopicConfig]:
+    overrides = await broker.topic_overrides()
+    return [CreatableTopicConfig(key, value) for key, value in overrides.items()]
 
 
 def produced(response: Any) -> PartitionProduceResponse:

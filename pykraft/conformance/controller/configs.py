@@ -27,7 +27,6 @@ from pykraft.conformance.case import (
     setting_up,
 )
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.partitions import new_partition
 from pykraft.conformance.controller.quorum_requests import describe
 from pykraft.conformance.controller.rejections import changing_nothing
 from pykraft.conformance.controller.rounds import in_rounds
@@ -106,7 +105,7 @@ async def alter(controller: Controller, request: IncrementalAlterConfigsRequestD
 
 async def new_topic(controller: Controller) -> str:
     """Create a topic with default configs."""
-    return (await new_partition(controller, *await controller.live_brokers(1))).topic
+    return await controller.topic(await controller.live_brokers(1), configs={})
 
 
 async def configs(controller: Controller, topic: str) -> Mapping[str, str]:
@@ -145,7 +144,7 @@ async def _resources(
     The richer set-up (`controller.is_varied`) has three topics. The broker's configs are removed after the case.
     """
     (broker,) = await controller.live_brokers(1)
-    names = await controller.topics(*[[[broker]]] * (3 if controller.is_varied else 1), configs=at_creation)
+    names = await controller.topics(*[[[broker]]] * (3 if controller.is_varied else 1), configs=at_creation or {})
     return [ConfigResource(ResourceType.TOPIC, name) for name in names], [broker_resource(controller, broker)]
 
 

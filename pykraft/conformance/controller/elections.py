@@ -31,7 +31,7 @@ from pykraft.conformance.controller.partitions import (
 from pykraft.conformance.controller.rejections import changing_nothing
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import unregister
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.target import UNCLEAN_KEY, Controller
 from pykraft.image.model import NO_LEADER, LeaderRecoveryState
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -44,7 +44,6 @@ from pykraft.protocol.uuids import ZERO_UUID
 GROUP: Final = Group[Controller]("C-ELE", "elections and reassignments", runs=in_rounds)
 ELECTED: Final = on("ElectLeaders", change={"replica_election_results": {"partition_result": {"error_code": "NONE"}}})
 REASSIGNED: Final = on("AlterPartitionReassignments", change={"responses": {"partitions": {"error_code": "NONE"}}})
-UNCLEAN_KEY: Final = "unclean.leader.election.enable"
 
 
 @GROUP.case(
@@ -407,7 +406,7 @@ async def automatic_unclean_election(controller: Controller) -> None:
     await partition.reaches(leader=broker.id, isr=(broker.id,))
 
     leader, successor = await controller.brokers(live=1, fenced=1)
-    name = await controller.topic([leader, successor], configs={UNCLEAN_KEY: "true"})
+    name = await controller.topic([leader, successor], configs={**controller.topic_overrides, UNCLEAN_KEY: "true"})
     await leader.fence()
     await successor.unfence()
     from_the_start = await created_partition(controller, name, controller.topic_ids[name])
@@ -432,8 +431,9 @@ async def last_member(controller: Controller) -> None:
         with if_possible("topics that set unclean.leader.election.enable"):
             await alter(controller, change(partitions[0].topic, UNCLEAN_KEY, "false"))
             await alter(controller, change(await controller.topic([leader, follower]), UNCLEAN_KEY, "true"))
-            await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, "true"))
-            await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, None, ConfigOperation.DELETE))
+            if UNCLEAN_KEY not in controller.topic_overrides:  # Otherwise the default allows unclean elections.
+                await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, "true"))
+                await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, None, ConfigOperation.DELETE))
     await follower.fence()
     await leader.fence()
     for broker, wanted in (follower, NO_LEADER), (never_in_sync, NO_LEADER), (leader, leader.id):

@@ -5,7 +5,18 @@ from __future__ import annotations
 from itertools import cycle
 from typing import Any, Final
 
-from pykraft.conformance.case import FailedError, Group, Level, expect, expect_errors, if_possible, on, only
+from pykraft.conformance.case import (
+    FailedError,
+    Group,
+    Level,
+    SkippedError,
+    expect,
+    expect_errors,
+    if_possible,
+    omit,
+    on,
+    only,
+)
 from pykraft.conformance.controller.api_versions import FORWARDED
 from pykraft.conformance.controller.samples import CORRELATION_IDS, answered_samples
 from pykraft.conformance.controller.target import Controller, deletion_by_name
@@ -15,7 +26,6 @@ from pykraft.protocol.frame import decode_response, encode_request
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
-from pykraft.protocol.messages.delete_topics_response import DeleteTopicsResponseData
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
@@ -25,6 +35,8 @@ GROUP: Final = Group[Controller]("C-ENV", "Envelope (forwarding)", tests_listene
 ACCEPTED: Final = on("Envelope", change={"error_code": "NONE"})
 PRINCIPAL: Final = bytes(2) + DefaultPrincipalData(type="User", name="a").encode(0)
 """A serialized principal: a version, followed by DefaultPrincipalData (DefaultKafkaPrincipalBuilder)."""
+ANONYMOUS: Final = bytes(2) + DefaultPrincipalData(type="User", name="ANONYMOUS").encode(0)
+"""The serialized User:ANONYMOUS. On a PLAINTEXT listener, this is the suite's own principal and has its permissions."""
 ADDRESS: Final = bytes((127, 0, 0, 1))
 CORRELATION_ID: Final = 77
 UNKNOWN_VERSION: Final = 99
@@ -71,11 +83,24 @@ def inner_response(
     return body
 
 
-async def _deleted(controller: Controller, version: int) -> None:
-    envelope = await forward(controller, deletion(controller, version))
-    response = inner_response(envelope, ApiKey.DELETE_TOPICS, version)
-    assert isinstance(response, DeleteTopicsResponseData)
-    expect(only(response.responses), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+async def _expect_deletion(controller: Controller, name: str, version: int, error_code: ErrorCode) -> None:
+    """Forward the deletion of a topic, and raise FailedError unless the topic's result has `error_code`.
+
+    If an authorizer denies the deletion to both principals, only the form of the response is checked.
+    """
+    for principal in PRINCIPAL, ANONYMOUS:
+        envelope = await forward(controller, sent(deletion_by_name([name], version), version), principal)
+        result = only(inner_response(envelope, ApiKey.DELETE_TOPICS, version).responses)
+        if result.error_code != ErrorCode.TOPIC_AUTHORIZATION_FAILED or await _has_no_authorizer(controller):
+            expect(result, error_code=error_code)
+            return
+    omit("a permitted deletion", SkippedError("authorizer.class.name denies it to User:a and User:ANONYMOUS"))
+
+
+async def _has_no_authorizer(controller: Controller) -> bool:
+    """Return whether the controller says that it has no authorizer, so that it must not deny a request."""
+    samples = await answered_samples(controller, [ApiKey.DESCRIBE_ACLS])
+    return any(ErrorCode.SECURITY_DISABLED in error_codes for _, _, error_codes in samples)
 
 
 async def _expect_inner_responses(controller: Controller, *, of_newest_versions: bool) -> None:
@@ -104,15 +129,14 @@ async def _expect_inner_responses(controller: Controller, *, of_newest_versions:
 )
 async def forwarded(controller: Controller) -> None:
     version = controller.version(ApiKey.DELETE_TOPICS)
-    await _deleted(controller, version)
+    await _expect_deletion(controller, controller.topic_name(), version, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     await _expect_inner_responses(controller, of_newest_versions=True)
     name = None
     with if_possible("a topic"):
         name = await controller.topic(await controller.live_brokers(1))
     if name is not None:
         for code in ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            envelope = await forward(controller, sent(deletion_by_name([name], version), version))
-            expect(only(inner_response(envelope, ApiKey.DELETE_TOPICS, version).responses), error_code=code)
+            await _expect_deletion(controller, name, version, code)
 
 
 @GROUP.case(
@@ -206,5 +230,6 @@ async def not_forwardable(controller: Controller) -> None:
     mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
 )
 async def old_client(controller: Controller) -> None:
-    await _deleted(controller, controller.version(ApiKey.DELETE_TOPICS, exactly=1))
+    version = controller.version(ApiKey.DELETE_TOPICS, exactly=1)
+    await _expect_deletion(controller, controller.topic_name(), version, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     await _expect_inner_responses(controller, of_newest_versions=False)

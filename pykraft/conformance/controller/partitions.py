@@ -81,6 +81,8 @@ def expect_partition(state: PartitionRegistration, **wanted: Any) -> None:
     for name in wanted.keys() & {"isr", "adding_replicas", "removing_replicas"}:
         wanted[name], found[name] = sorted(wanted[name]), sorted(found[name])
     if not all(matches(value, found[name]) for name, value in wanted.items()):
+        if "elr" in wanted:  # The failure names the fields as PartitionRecord does.
+            wanted["eligible_leader_replicas"], found["eligible_leader_replicas"] = wanted.pop("elr"), found.pop("elr")
         raise fields_differ(PartitionRecord, wanted, found)
 
 

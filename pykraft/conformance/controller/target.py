@@ -54,6 +54,7 @@ from pykraft.protocol.messages.create_topics_request import (
     CreatableTopicConfig,
     CreateTopicsRequestData,
 )
+from pykraft.protocol.messages.create_topics_response import CreatableTopicResult
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
@@ -78,6 +79,9 @@ CLUSTER_ID: Final = Need(ApiKey.DESCRIBE_CLUSTER, 1)
 DELETES_BY_ID_SINCE_VERSION: Final = 6
 FEATURES_SINCE_VERSION: Final = 3
 LOG_DIRS_SINCE_VERSION: Final = 2
+UNCLEAN_KEY: Final = "unclean.leader.election.enable"
+NEEDED_TOPIC_CONFIGS: Final = {"min.insync.replicas": "1", UNCLEAN_KEY: "false"}
+"""Kafka's defaults of the topic configs that decide elections. The handwritten cases depend on these values."""
 ADMIN_APIS: Final = frozenset(
     {
         ApiKey.CREATE_TOPICS,
@@ -184,6 +188,8 @@ class Controller:
         self._brokers: list[Broker] = []
         self.topic_ids: dict[str, Uuid] = {}
         """The ids of the topics that `topic` has created, by name."""
+        self.topic_overrides: Mapping[str, str] = {}
+        """The NEEDED_TOPIC_CONFIGS for which the controller has shown another default, and which `topics` sets."""
         self._numbers = count()
         self._topics: list[str] = []
         self._last_requests: list[Message] = []
@@ -596,10 +602,26 @@ class Controller:
     async def topics(
         self, *assignments: Sequence[Sequence[Broker]], configs: Mapping[str, str] | None = None
     ) -> list[str]:
-        """Create a topic for each assignment in one request, and return their names. Raises FailedError."""
+        """Create a topic for each assignment in one request, and return their names. Raises FailedError.
+
+        With `configs`, the topics set exactly those. Otherwise they get NEEDED_TOPIC_CONFIGS: if the response shows
+        another default, they are replaced by topics that override it, unless the controller rejects these.
+        """
+        created = await self._create_topics(assignments, self.topic_overrides if configs is None else configs)
+        if configs is None and not self.topic_overrides and (overrides := _needed_overrides(created[0])):
+            with if_possible(" and ".join(f"{key}={value}" for key, value in overrides.items())):
+                replaced, created = created, await self._create_topics(assignments, overrides)
+                self.topic_overrides = overrides
+                await self._remove_topics([topic.name for topic in replaced])
+        return [topic.name for topic in created]
+
+    async def _create_topics(
+        self, assignments: Sequence[Sequence[Sequence[Broker]]], configs: Mapping[str, str]
+    ) -> list[CreatableTopicResult]:
+        """Create a topic for each assignment, and return the results in the same order. Raises FailedError."""
         topics = [assigned_topic(self.topic_name(), *assignment) for assignment in assignments]
         for topic in topics:
-            topic.configs = [CreatableTopicConfig(*config) for config in (configs or {}).items()]
+            topic.configs = [CreatableTopicConfig(*config) for config in configs.items()]
         names = [topic.name for topic in topics]
         with setting_up("creating a topic"):
             results = (await self.send(CreateTopicsRequestData(topics), prefers_broker=True)).topics
@@ -607,7 +629,7 @@ class Controller:
             for created in results:
                 expect(created, error_code=ErrorCode.NONE)
                 self.topic_ids[created.name] = created.topic_id
-        return names
+        return sorted(results, key=lambda created: names.index(created.name))
 
     def send_at_end(self, request: Message) -> None:
         """Send a clean-up request when the case ends."""
@@ -621,9 +643,12 @@ class Controller:
         await concurrently(*(partial(self._clean_up, request) for request in requests))
         removals = [partial(self._remove_broker, broker) for broker in brokers if broker.epoch >= 0]
         if topics:
-            highest = self._route(ApiKey.DELETE_TOPICS)[1].latest_usable(ApiKey.DELETE_TOPICS) or 0
-            removals.append(partial(self._clean_up, deletion_by_name(topics, highest)))
+            removals.append(partial(self._remove_topics, topics))
         await concurrently(*removals)
+
+    async def _remove_topics(self, names: Sequence[str]) -> None:
+        if self.offers(ApiKey.DELETE_TOPICS):
+            await self._clean_up(deletion_by_name(names, self.version(ApiKey.DELETE_TOPICS)))
 
     async def _remove_broker(self, broker: Broker) -> None:
         response = await self._clean_up(UnregisterBrokerRequestData(broker_id=broker.id))
@@ -645,6 +670,12 @@ def assigned_topic(name: str, *replicas: Sequence[Broker]) -> CreatableTopic:
         CreatableReplicaAssignment(index, [broker.id for broker in brokers]) for index, brokers in enumerate(replicas)
     ]
     return CreatableTopic(name, num_partitions=-1, replication_factor=-1, assignments=assignments)
+
+
+def _needed_overrides(created: CreatableTopicResult) -> dict[str, str]:
+    """Return those NEEDED_TOPIC_CONFIGS for which a CreateTopics response shows another value."""
+    shown = {config.name: config.value.lower() for config in created.configs or () if config.value}
+    return {key: needed for key, needed in NEEDED_TOPIC_CONFIGS.items() if shown.get(key, needed) != needed}
 
 
 def deletion_by_name(names: Sequence[str], version: int) -> DeleteTopicsRequestData:

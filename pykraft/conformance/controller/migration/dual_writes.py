@@ -30,7 +30,7 @@ from pykraft.conformance.controller.configs import (
     replace_configs,
     set_quotas,
 )
-from pykraft.conformance.controller.envelope import PRINCIPAL, forward, inner_response, sent
+from pykraft.conformance.controller.envelope import ANONYMOUS, PRINCIPAL, forward, inner_response, sent
 from pykraft.conformance.controller.migration.acl_requests import WRITTEN, create_acls, delete_acls
 from pykraft.conformance.controller.migration.broker_readings import announced_entity, announced_resource, resource_text
 from pykraft.conformance.controller.migration.broker_requests import ADDS_PARTITIONS_SINCE, create_topics, elect_leaders
@@ -79,15 +79,9 @@ from pykraft.protocol.messages.create_delegation_token_request import (
     CreatableRenewers,
     CreateDelegationTokenRequestData,
 )
-from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
 from pykraft.zookeeper import paths
 
 TOKEN_OWNER_SINCE_VERSION: Final = 3
-ANONYMOUS: Final = bytes(2) + DefaultPrincipalData(type="User", name="ANONYMOUS").encode(0)
-"""The serialized User:ANONYMOUS.
-
-It is the suite's own principal on a PLAINTEXT listener, so it may create delegation tokens for other owners.
-"""
 
 
 def _copied(name: str) -> Seed:
