@@ -393,7 +393,7 @@ def test_a_stored_disk_survey_still_reports_a_renamed_segment(stored):
 
 @since("0.7.0")
 def test_a_stored_conformance_report_loads_with_the_reason_text_of_a_passed_case(stored, request):
-    suites = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5", "5dd43ac5": "6", "ee1b7011": "6"}
+    suites = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5", "5dd43ac5": "6", "ee1b7011": "6", "f0ee0824": "7"}
     suite = suites[request.node.callspec.id]
     path = stored / "report-note.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
@@ -496,3 +496,46 @@ def test_a_stored_plan_can_accept_a_stopped_dual_write(stored):
     plan = stored / "plan.toml"
     plan.write_text(plan.read_text().replace("# accept = []", 'accept = ["dual-write-stopped:3000"]'))
     assert list(read_plan(plan).accept) == ["dual-write-stopped:3000"]
+
+
+@since("0.12.0")
+def test_a_stored_report_of_generated_histories_keeps_its_inconclusive_case(stored):
+    path = stored / "report-histories.json.gz"
+    loaded = report.load(path)
+    assert includes(json.loads(msgspec.json.encode(loaded)), json.loads(gzip.decompress(path.read_bytes())))
+    assert any(map(report.is_inconclusive, loaded.cases)) == (loaded.suite == "7")
+
+
+@pytest.mark.integration
+@since("0.12.0")
+def test_stored_known_failures_with_a_three_digit_id_excuse_that_case(stored):
+    with controller() as c:
+        c.on("AllocateProducerIds", error="UNKNOWN_SERVER_ERROR", times=None)
+        command = "conformance", "controller", "--bootstrap-controller", c.address, "--case", "C-GEN-191"
+        assert run(*command, "--known-failures", stored / "known-histories.txt").code == 0
+
+
+@since("0.12.0")
+def test_a_stored_plan_can_accept_the_findings_about_replayed_logs_and_configs(stored):
+    ids = [
+        *(f"replayed-log:{kind}:a" for kind in ("topic", "deleted-topic", "deleted-user", "lost-user")),
+        *(f"{code}:a" for code in ("acl-with-slash", "client-metrics", "escaped-address", "recreated-topic")),
+        "wrong-config:1",
+        "not-compared:replayed-log",
+        "not-compared:topic-config:1",
+    ]
+    plan = stored / "plan.toml"
+    plan.write_text(plan.read_text().replace("# accept = []", f"accept = {json.dumps(ids)}"))
+    assert set(read_plan(plan).accept) == set(ids)
+
+
+@pytest.mark.integration
+@since("0.12.0")
+def test_dual_write_resumes_on_stored_znodes_that_are_ahead_of_the_migration_znode(stored):
+    with in_memory_zookeeper(stored / "rejected-write.json") as (zookeeper, _):
+        assert b"777" not in zookeeper.get("/config/topics/orders")
+        later = json.loads(zookeeper.get("/brokers/topics/later"))
+        with controller(data_directory=stored / "rejected-write", node_id=3000, zookeeper=zookeeper) as c:
+            c.migration.wait("DUAL_WRITE", TIMEOUT_S)
+            assert b"777" in zookeeper.get("/config/topics/orders")
+            assert json.loads(zookeeper.get("/brokers/topics/later")) == later

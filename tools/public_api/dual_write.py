@@ -88,6 +88,23 @@ def store_claims() -> None:
             m.controllers.start()
 
 
+def store_rejected_write() -> None:
+    """Save a log and its znodes while one config is rejected, so that a later topic is ahead of `/migration`."""
+    from pykraft.testing import kafka_migration
+    from pykraft.zookeeper.fake.server import Fault, FaultKind, On
+
+    with kafka_migration(simulated=True, topics={"orders": 1}) as m:
+        (directory,) = m.controllers.log_dirs
+        m.advance("dual-write")
+        m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, "/config/topics/orders", times=1_000))
+        m.controller.alter_configs({"retention.ms": 777}, topic="orders")
+        m.controller.create_topic("later")
+        m.zookeeper.wait(lambda zookeeper: "later" in zookeeper.get_children("/brokers/topics"), TIMEOUT_S)
+        m.controllers.stop()
+        shutil.copytree(directory, "rejected-write")
+        Path("rejected-write.json").write_bytes(trio.run(_raw_dump, m.zookeeper))
+
+
 async def _raw_dump(zookeeper: Any) -> bytes:
     from pykraft.zookeeper.dump import dump_tree, tree_to_json
 

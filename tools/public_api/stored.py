@@ -129,6 +129,9 @@ def main() -> None:
             dual_write.store_claims()
         if find("pykraft.conformance.endpoint.fixed_cases") is not None:
             _endpoint_report_with_cut_traffic()
+        if find("pykraft.conformance.controller.histories") is not None:
+            _report_of_histories()
+            dual_write.store_rejected_write()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -322,6 +325,20 @@ def _report_with_a_note() -> None:
         target = ("--bootstrap-controller", c.address)
         _must("conformance", "controller", *target, "--case", "C-ENV-01", "--report", "report-note.json")
     _compress(Path("report-note.json")).unlink()
+
+
+def _report_of_histories() -> None:
+    """Store a report and known failures of C-GEN, in which one failure recurs and another happens only once."""
+    from pykraft.testing import controller
+
+    with controller() as c:
+        c.on("AllocateProducerIds", error="UNKNOWN_SERVER_ERROR", times=None)
+        c.on("AlterClientQuotas", change_request={"validate_only": True})
+        command = "conformance", "controller", "--bootstrap-controller", c.address, "--case", "C-GEN-191"
+        command_for_both = *command, "--case", "C-GEN-372"
+        assert run(*command_for_both, "--report", "report-histories.json").code == 1
+        _must(*command, "--known-failures", "known-histories.txt", "--rewrite-known")
+    _compress(Path("report-histories.json")).unlink()
 
 
 def _voter_with_two_listeners() -> None:
