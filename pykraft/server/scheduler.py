@@ -1,7 +1,8 @@
 """Queues the metadata reads and write operations that `Writer` runs, so that none delays the others for long.
 
 `Scheduling` lists when and in which thread they can run. An operation with many changes also splits itself into time
-slices (pykraft.controller.time_slices); queued work runs between the slices.
+slices (pykraft.controller.time_slices). Each slice is committed separately, and queued work runs in between. Losing the
+leadership fails the remaining slices.
 """
 
 from __future__ import annotations
@@ -58,17 +59,21 @@ class Scheduling(Enum):
     """When and where a read or an operation runs."""
 
     INLINE = auto()
-    """Runs at once in the caller's task.
+    """Runs at once in the caller's task. This is for reads, and for heartbeats that only renew a session.
 
     It falls back to QUEUED for a read while records are uncommitted, and for an operation that turns out to write
     records.
     """
     QUEUED = auto()
-    """Runs in the writer's task, in order of arrival, in a group that shares one append and fsync."""
+    """The default. Runs in the writer's task, in order of arrival, in a group that shares one append and fsync."""
     THREAD = auto()
-    """Queued, then computed in a worker thread on the committed image, while INLINE work goes on."""
+    """Queued, then computed in a worker thread on the committed image, while INLINE work goes on.
+
+    This is for large requests, most operations in a large cluster, ListPartitionReassignments, and the web UI's
+    comparison with ZooKeeper.
+    """
     LOW_PRIORITY = auto()
-    """For a long read that cannot run in a worker thread.
+    """For a long read that cannot run in a worker thread: the migration driver's steps, and its requests to brokers.
 
     At most one such read runs after each group of queued tasks. Up to SLICES_IN_A_ROW_MAX pending time slices of long
     operations run before it.

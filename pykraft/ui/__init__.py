@@ -1,1 +1,18 @@
-"""The web UI: a cluster's metadata, requests and clients, live or at an earlier offset of its metadata log."""
+"""The web UI: a cluster's metadata, requests and clients, live or at an earlier offset of its metadata log.
+
+The server renders every view. A request takes this way:
+
+1. `serve` runs the HTTP server, `site` has its routes, and `address` parses the position and the filters in the URL.
+2. A `page` renders the view. `cluster_page` shows a metadata log, with the `change_list`, the `grid` of partitions, the
+   `tables`, the `timeline` and the `migration_view`. `conversation_page` shows a journal, with the `request_list` and
+   the fields in `frame_table`. `clients_page` shows consumer groups and chaos runs.
+3. The view is a tree of `elements`, which is sent as HTML at first and as JSON afterwards. `changes` wakes the browser
+   when there is new content. `export` writes the views into one file instead.
+
+These invariants hold:
+
+* Users' text never becomes markup, because only `elements` serializes it.
+* An open page never blocks a controller: `page_process` runs the pages of `live` in a separate process.
+
+Read `elements`, `page` and `cluster_page` first.
+"""

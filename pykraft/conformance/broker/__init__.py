@@ -1,4 +1,23 @@
-"""The test cases for brokers, one module for each group."""
+"""The test cases for brokers, one module for each group.
+
+A group's module is named after its subject, such as `registration`, `heartbeats`, `snapshots` or `shutdown`. The broker
+under test has one of pykraft's controllers, which a case steers:
+
+1. `target` starts the broker through `process`, and holds it at the stage of its lifecycle that the case needs.
+   `cluster` adds simulated peer brokers.
+2. The case provokes the broker with fault rules. `feed` and `records` edit the metadata that the broker fetches, and
+   `redirects` moves the quorum's leadership.
+3. The case checks the broker's `requests` to the controller, and what a `client` sees. `topic` creates topics and
+   checks Metadata, Produce and Fetch for them, and `topic_defaults` has the topic configs on which the cases depend.
+
+These invariants hold:
+
+* A case's rules and topics end with it. After a failure the broker is killed, so the next case has a new incarnation.
+* A start can take long, so a case restarts the broker only if it needs an earlier stage or other properties.
+* Each case has one of the `mutants`: a fault with which it must fail.
+
+Read `target`, and then the group `heartbeats`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,27 @@
-"""The test cases for controllers, one module for each group."""
+"""The test cases for controllers, one module for each group.
+
+A group's module is named after its subject, such as `registration`, `heartbeats`, `topics` or `elections`. A case takes
+this way:
+
+1. `pykraft.conformance.runner` calls it with the controller of `target`, whose leader `discovery` has found. `rounds`
+   repeats a MUST case with more data and older API versions.
+2. The case registers its own `brokers` and creates its own `partitions`, or takes a shared set-up from `situations`.
+   `renewals` keeps the brokers' sessions alive meanwhile.
+3. The case checks the responses, and the image that `metadata_log` builds from the target's log.
+4. After a failure, `effects` looks for an acknowledged change that the log lacks, and `silence` for an API that never
+   responds. The report groups the cases by such causes.
+
+Two groups work differently. `histories` generates requests, and judges each step on the target's own log, so that no
+second cluster is needed. The cases of `migration` are the steps of one migration from ZooKeeper.
+
+These invariants hold:
+
+* A case reaches the target only over the wire, and `target` removes its brokers and topics afterwards.
+* A case declares the APIs that it needs, so an unfinished controller gets a skip instead of a failure.
+* Each case has a mutant: a fault with which it must fail. An id is never used for another case.
+
+Read `pykraft.conformance.case`, the short group `producer_ids`, and `target` first.
+"""
 
 from __future__ import annotations
 
