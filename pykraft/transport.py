@@ -84,6 +84,8 @@ class KafkaRequest(msgspec.Struct, frozen=True):
     error_partition: int | None = None
     topic_ids: Mapping[str, bytes] | None = None
     complete: Callable[[Any], None] | None = None
+    connection_number: int | None = None
+    """Identifies the connection on which a controller has read the request. A later one may have the same `peer`."""
 
 
 class Traffic(msgspec.Struct):

@@ -53,7 +53,8 @@ class _ControllerResponder:
     async def respond(self, connection: Connection, frame: bytes) -> bytes:
         if self._note_registration is not None and frame.startswith(_REGISTRATION):
             self._note_registration(frame)
-        request, connection.throttle_s = KafkaRequest(frame, connection.peer, is_incoming=True), 0.0
+        request = KafkaRequest(frame, connection.peer, is_incoming=True, connection_number=connection.number)
+        connection.throttle_s = 0.0
         return await self._services.gate.pass_on(request, partial(self._handle, connection), is_incoming=True)
 
     async def _handle(self, connection: Connection, request: KafkaRequest) -> bytes:

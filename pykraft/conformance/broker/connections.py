@@ -83,7 +83,8 @@ async def connects_again(broker: Broker) -> list[Request]:
 
 def on_connection(broker: Broker, request: Request) -> list[Request]:
     """Return all requests on the connection of a request."""
-    return [other for other in broker.controller.journal if other.sent.peer == request.sent.peer]
+    number = request.sent.connection_number
+    return [other for other in broker.controller.journal if other.sent.connection_number == number]
 
 
 def _assumed_versions(_: Request) -> ApiVersionsResponseData:

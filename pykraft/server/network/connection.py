@@ -6,6 +6,7 @@ import math
 import select
 import socket
 from contextlib import suppress
+from itertools import count
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -31,6 +32,9 @@ class SessionExpiredError(BadRequestError):
     """A request after the end of the connection's SASL session (KIP-368)."""
 
 
+_numbers: Final = count()
+
+
 class Connection:
     """An accepted connection. `peer` is `host:port`, `listener` is the listener's name; cancelling `scope` closes it.
 
@@ -41,6 +45,7 @@ class Connection:
         self.socket, self.listener = stream.socket, listener
         self.host, port = stream.socket.getpeername()[:2]
         self.peer = str(HostPort(self.host, port))
+        self.number = next(_numbers)
         self.principal = principal
         """The peer's principal if there is no SASL: from its TLS certificate, or else the listener's default."""
         self.login: SaslServerAuthenticator | None = None
