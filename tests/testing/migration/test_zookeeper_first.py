@@ -126,3 +126,14 @@ def test_a_restarted_broker_gets_all_topics_in_a_full_and_then_an_incremental_up
     assert (first.message.type, second.message.type) == (RequestType.FULL, RequestType.INCREMENTAL)
     assert partition_counts(first) == partition_counts(second) == {"orders": 3, "last": 1}
     assert [*map(partition_counts, c.requests("StopReplica", broker=2, since=before))] == [{"old": 1}]
+
+
+def test_changes_during_a_short_rejection_do_not_lengthen_the_backoff(m, monkeypatch):
+    monkeypatch.setattr("pykraft.migration.driver.POLL_BACKOFF_MAX_MS", 100 * TIMEOUT_S * 1000)
+    c = m.controller
+    rule = c.on_zookeeper("multi", error="NoAuth", times=None)
+    for number in range(15):
+        c.create_topic(f"new-{number}", assignments=[[2]], configs=LARGE_RECORDS)
+        wait_for_topic(c, f"new-{number}")  # The brokers get the topic once its write has failed.
+    rule.remove()
+    m.zookeeper.wait(lambda zookeeper: "new-14" in zookeeper.get_children("/brokers/topics"), TIMEOUT_S)
