@@ -140,11 +140,15 @@ class Authorizer:
             if now is not None:
                 self._add(acl_id, now)
 
+    def needs_acls(self, principal: str) -> bool:
+        """Whether the ACLs decide what `principal` may do, because there is an authorizer and it is no super user."""
+        return self._is_enforcing and principal not in self._super_users
+
     def authorize(
         self, principal: str, host: str, operation: AclOperation, resource_type: AclResourceType, name: str
     ) -> bool:
         """Whether `principal` (`Type:name`) may do this to a resource from the address `host`."""
-        if not self._is_enforcing or principal in self._super_users:
+        if not self.needs_acls(principal):
             return True
         acls = list(self._on(resource_type, name))
         if not acls:

@@ -160,6 +160,8 @@ class Services(msgspec.Struct, frozen=True):
     gate: Gate
     refusals: JoinFailureReporter | None = None
     features: FinalizedFeatures = msgspec.field(default_factory=FinalizedFeatures)
+    logged_warnings: set[str] = msgspec.field(default_factory=set)
+    """The warnings that this node has logged, of those that it logs only once."""
 
 
 class RequestContext(msgspec.Struct, frozen=True):
