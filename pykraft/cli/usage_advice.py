@@ -18,6 +18,8 @@ _ELSEWHERE: Final = {
     ),
 }
 """The advice for a word that is wrong for a command, and whose job another of pykraft's commands does."""
+_SYNONYMS: Final = {"--since": "--from"}
+"""The options of other tools, each with pykraft's option of the same meaning."""
 
 
 class CompleteError(argparse.ArgumentError):
@@ -43,7 +45,7 @@ def _instead_of(parser: argparse.ArgumentParser, flag: str) -> Iterator[str]:
         yield advice
     flags = parser._option_string_actions
     spellings = [each for each, action in flags.items() if not _abbreviates(each, action)]
-    if len(flag) > len("-x") and (meant := nearest(flag, spellings)):
+    if len(flag) > len("-x") and (meant := _synonym(flag, spellings) or nearest(flag, spellings)):
         action = flags[meant]
         name = action.option_strings[-1]
         yield f"did you mean {name}{unit_note(flag, f'{name}-{action.metavar}')}?"
@@ -51,6 +53,11 @@ def _instead_of(parser: argparse.ArgumentParser, flag: str) -> Iterator[str]:
         yield f"begin with a command, and give its options after it: choose from {', '.join(_commands(parser))}"
     elif meant := nearest(flag, (_name(each) for each in parser._actions if not each.option_strings)):
         yield f"give {meant} without an option"
+
+
+def _synonym(flag: str, offered: Sequence[str]) -> str | None:
+    synonym = _SYNONYMS.get(flag)
+    return synonym if synonym in offered else None
 
 
 def _abbreviates(word: str, action: argparse.Action) -> bool:

@@ -45,6 +45,8 @@ def error_of(tmp_path, monkeypatch, capsys):
         ("migration run --plan x", "give PLAN.toml without an option"),
         ("cluster --port 0 --topic a,b", "repeat the option for each value: --topic a --topic b"),
         ("cluster -brokers 3", "did you mean --brokers?"),
+        ("log history x --since 10m", "did you mean --from?"),
+        ("conformance broker --case B-REG,B-PID -- true", "--case B-REG --case B-PID"),
         ("cluster -d", "-d; example: pykraft cluster"),
         ("log history x --leader 2", "example: pykraft log history"),
         ("log --json diagnose x", "begin with a command"),
