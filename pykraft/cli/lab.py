@@ -104,7 +104,7 @@ def add_up(parser: argparse.ArgumentParser) -> None:
     option(
         "--release",
         default=jars.DEFAULT_VERSION,
-        type=_version,
+        type=_parse_kafka_version,
         metavar="RELEASE",
         help="Kafka release of the brokers, 3.4 to 4.4 (default: %(default)s)",
     )
@@ -175,7 +175,7 @@ def _positive(text: str) -> int:
     return int(text)
 
 
-def _version(text: str) -> str:
+def _parse_kafka_version(text: str) -> str:
     try:
         return jars.patch_release(text)
     except LabError as error:
@@ -185,7 +185,7 @@ def _version(text: str) -> str:
 def _controllers(text: str) -> tuple[str, ...]:
     if text.isdecimal():
         return (PYKRAFT,) * _positive(text)
-    return tuple(each if each in (PYKRAFT, KAFKA) else _version(each) for each in text.split(","))
+    return tuple(each if each in (PYKRAFT, KAFKA) else _parse_kafka_version(each) for each in text.split(","))
 
 
 def _control(text: str) -> object:
@@ -203,7 +203,7 @@ class _Control(argparse.Action):
 
 
 def _versions(text: str) -> tuple[str, ...]:
-    return tuple(map(_version, text.split(",")))
+    return tuple(map(_parse_kafka_version, text.split(",")))
 
 
 def _implementations(options: argparse.Namespace, version: str) -> tuple[str, ...]:

@@ -434,7 +434,7 @@ async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes
         return _encoded(rule, request, response, _version(header, response))
     if action.change_request is not None:
         changed = _call(rule, action.change_request, type(request.message), request.message, request)
-        sent = replace(sent, frame=_written(rule, lambda: encode_request(header, changed)))
+        sent = replace(sent, frame=_encode_or_fail_rule(rule, lambda: encode_request(header, changed)))
     if action.truncate is not None and not sent.is_incoming:
         raise NoResponseError(closes=True, beginning=_with_length(sent.frame)[: action.truncate])
     if action.lose_response:
@@ -476,10 +476,12 @@ def _version(header: RequestHeaderData, response: Any) -> int:
 def _encoded(rule: RequestRule, request: Request, response: Message, version: int) -> bytes:
     """Encode a response that a rule has created or changed, and return the frame."""
     header = request.header
-    return _written(rule, lambda: encode_response(header.request_api_key, version, header.correlation_id, response))
+    return _encode_or_fail_rule(
+        rule, lambda: encode_response(header.request_api_key, version, header.correlation_id, response)
+    )
 
 
-def _written(rule: RequestRule, write: Callable[[], bytes]) -> bytes:
+def _encode_or_fail_rule(rule: RequestRule, write: Callable[[], bytes]) -> bytes:
     """Return the frame that `write` encodes. If encoding fails, fail the rule and close the connection."""
     try:
         return write()

@@ -39,7 +39,7 @@ from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.dump import TreeDump, subtrees
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import JUTE_MAXBUFFER_BYTES
-from pykraft.zookeeper.typed import typed
+from pykraft.zookeeper.typed import decode_znode
 from pykraft.zookeeper.znodes import (
     BrokerRegistration,
     Controller,
@@ -121,7 +121,7 @@ def check_zookeeper(
         if (its_fate := fate(path, tree)) is Fate.DELETED:
             continue
         try:
-            (values if its_fate is Fate.READ else unread)[path] = typed(path, node.data).value
+            (values if its_fate is Fate.READ else unread)[path] = decode_znode(path, node.data).value
         except ZnodeError as error:
             if its_fate is Fate.READ:
                 broken.append(error)

@@ -625,7 +625,7 @@ def _check_across_files(
     roles = _each(files, _role)
     controllers = {name: files[name] for name, role in roles.items() if role == "controller"}
     brokers = {name: files[name] for name in roles if name not in controllers}
-    yield from _ids_together(brokers, controllers, facts)
+    yield from _check_node_ids(brokers, controllers, facts)
     min_isrs = _each(brokers, lambda config: config.integer(MIN_ISR, 1))
     yield from stalled_topics(facts, max(min_isrs.values(), default=1))
     if facts.has_acls:
@@ -717,7 +717,7 @@ def other_version(brokers: Iterable[KafkaConfig], version: MetadataVersion) -> s
     return next((text for text in texts if text and parse_version(text) is not version), None)
 
 
-def _ids_together(
+def _check_node_ids(
     brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig], facts: SurveyedCluster
 ) -> Iterator[Finding]:
     files = {**brokers, **controllers}

@@ -203,7 +203,7 @@ class LabMigration:
         if self.settings.brokers > 1:
             self._kill_and_restart()
         if self.settings.finalize:
-            self._move_brokers_on()
+            self._restart_brokers_in_kraft_mode()
         with self._stage("compare ZooKeeper with log"):
             self._wait_in_sync()
             self._compare()
@@ -383,7 +383,7 @@ class LabMigration:
         self._wait(are_elected, "all partitions are led by their preferred leaders", LEADERS_MOVED_TIMEOUT_S)
         return led
 
-    def _move_brokers_on(self) -> None:
+    def _restart_brokers_in_kraft_mode(self) -> None:
         with self._stage("brokers into KRaft mode"):
             self._advance("kraft-brokers")
             self._wait_flowing()

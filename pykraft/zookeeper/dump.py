@@ -32,7 +32,7 @@ from pykraft.zookeeper.port import (
     ZooKeeperPort,
     request_bytes,
 )
-from pykraft.zookeeper.typed import typed
+from pykraft.zookeeper.typed import decode_znode
 from pykraft.zookeeper.znodes import ZnodeError
 
 FORMAT: Final = 1
@@ -155,7 +155,7 @@ def typed_line(path: str, node: ZnodeDump) -> dict[str, object]:
     """Build a znode's entry for a decoded ("typed") dump. If decoding fails, the entry has the error and raw text."""
     line: dict[str, object] = {"path": path, "version": node.version, "ephemeral": node.ephemeral}
     try:
-        line["kind"], line["value"] = typed(path, node.data)
+        line["kind"], line["value"] = decode_znode(path, node.data)
     except ZnodeError as error:
         line |= {
             "error": error.reason,

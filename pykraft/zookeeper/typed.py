@@ -14,7 +14,7 @@ class TypedZnode(NamedTuple):
     value: object
 
 
-def typed(path: str, data: bytes | None) -> TypedZnode:
+def decode_znode(path: str, data: bytes | None) -> TypedZnode:
     """Decode a znode's data according to its `path`, and return its kind and value.
 
     The kind is empty for a directory and for a znode that Kafka does not know. Raises ZnodeError for content that

@@ -6,7 +6,8 @@ pykraft is imported only when the session starts, because pytest must load pykra
 import sys
 from pkgutil import resolve_name
 
-RENAMED = {}
+_GROUPS = "pykraft.conformance.endpoint.generator.consumer_groups:ConsumerGroups"
+RENAMED = {f"{_GROUPS}.administer": f"{_GROUPS}.send_admin_request"}
 """Maps each former internal name to its current name. Both have the form `MODULE` or `MODULE:NAME`."""
 
 

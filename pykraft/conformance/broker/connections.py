@@ -70,7 +70,7 @@ async def late_controller(broker: Broker) -> None:
         await broker.restart()
     await broker.fired(rule, CLOSED_CONNECTIONS)
     await broker.retried("BrokerRegistration", CLOSED_CONNECTIONS, close=True)
-    await broker.starting()
+    await broker.registered_but_fenced()
 
 
 async def connects_again(broker: Broker) -> list[Request]:

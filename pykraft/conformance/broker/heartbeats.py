@@ -41,7 +41,7 @@ INTERVAL_S_MAX: Final = SESSION_S / 3
 )
 async def first(broker: Broker) -> None:
     async def check() -> None:
-        await broker.starting()
+        await broker.registered_but_fenced()
         heartbeat = await broker.next("BrokerHeartbeat")
         expect(heartbeat.message, broker_epoch=broker.epoch, want_fence=True, want_shut_down=False)
 
@@ -63,7 +63,7 @@ async def first(broker: Broker) -> None:
     symptom="wantFence",
 )
 async def behind(broker: Broker) -> None:
-    await broker.starting()
+    await broker.registered_but_fenced()
     await trio.sleep(broker.settings.quiet_s)
     await broker.heartbeats(HEARTBEATS)
     async with broker.if_possible():
@@ -101,7 +101,7 @@ async def not_unfenced(broker: Broker) -> None:
     def change_request(request: Request) -> None:
         request.message.want_fence = True
 
-    await broker.starting()
+    await broker.registered_but_fenced()
     broker.on("BrokerHeartbeat", change=change, change_request=change_request, times=None)
     await broker.next("BrokerHeartbeat", want_fence=False, within_s=broker.settings.start_timeout_s)
     responds = await _responds(broker)
@@ -119,7 +119,7 @@ async def not_unfenced(broker: Broker) -> None:
     symptom="unfences the broker",
 )
 async def caught_up(broker: Broker) -> None:
-    await broker.starting()
+    await broker.registered_but_fenced()
     with own_check():
         await broker.serving()
     await broker.client.send_if_listed(MetadataRequestData())
@@ -262,7 +262,7 @@ async def stale_epoch(broker: Broker) -> None:
 )
 async def no_response(broker: Broker) -> None:
     await broker.restart(controller_socket_timeout_ms=REQUEST_TIMEOUT_MS)
-    await broker.starting()
+    await broker.registered_but_fenced()
     await broker.retried("BrokerHeartbeat", drop=True)
     await broker.serving()
     await broker.retried("BrokerHeartbeat", 2, drop=True)

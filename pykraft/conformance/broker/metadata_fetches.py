@@ -162,7 +162,7 @@ async def _restart_with_uncommitted(broker: Broker, feed: Feed) -> None:
     uncommitted_offset = feed.batches_of(topic)[0].base_offset
     await broker.restart_with_data()
     with setting_up("registering the broker"):
-        await broker.starting()
+        await broker.registered_but_fenced()
         await feed.position()
         await broker.heartbeats(2)
     applied = max(each.message.current_metadata_offset for each in broker.requests.sent("BrokerHeartbeat"))
@@ -358,7 +358,7 @@ async def no_high_watermark(broker: Broker) -> None:
 
     rule = broker.on("Fetch", change=change, times=None)
     await broker.restart(log_dirs=broker.new_directory())
-    await broker.starting()
+    await broker.registered_but_fenced()
     await trio.sleep(broker.settings.quiet_s)
     applied = (await broker.next("BrokerHeartbeat", broker.requests.latest)).message.current_metadata_offset
     end = _end_of_snapshots(broker)

@@ -256,4 +256,4 @@ async def duplicate(broker: Broker) -> None:
     await broker.fired(rule, 3)
     await trio.sleep(SESSION_QUIET_PERIODS * broker.settings.quiet_s)
     rule.remove()
-    await broker.starting()
+    await broker.registered_but_fenced()

@@ -95,8 +95,8 @@ class Settings:
 class Broker:
     """A broker whose only controller is a pykraft controller that the cases steer.
 
-    A case first calls `registering`, `starting` or `serving`. Then `on` injects faults into the controller's responses
-    until the case ends, and `next` waits for a request of the broker.
+    A case first calls `registering`, `registered_but_fenced` or `serving`. Then `on` injects faults into the
+    controller's responses until the case ends, and `next` waits for a request of the broker.
     """
 
     MODE: ClassVar[Literal["kraft", "zk"]] = "kraft"
@@ -204,7 +204,7 @@ class Broker:
             return await self.restart()
         return await self.next("BrokerRegistration")
 
-    async def starting(self) -> None:
+    async def registered_but_fenced(self) -> None:
         """Bring the broker to the STARTING stage: registered, but still fenced. Raises FailedError."""
         if self.stage not in (BrokerStage.REGISTERING, BrokerStage.STARTING) or self.settings.process.ended:
             await self.restart()

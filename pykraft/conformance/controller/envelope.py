@@ -58,14 +58,14 @@ async def forward(
     return envelope
 
 
-def sent(request: Message, version: int, correlation_id: int = CORRELATION_ID) -> bytes:
+def client_frame(request: Message, version: int, correlation_id: int = CORRELATION_ID) -> bytes:
     """Return the frame of a client's request, without its size prefix."""
     return encode_request(RequestHeaderData(request.API_KEY, version, correlation_id, "a client"), request)
 
 
 def deletion(controller: Controller, version: int) -> bytes:
     """Return the frame of a DeleteTopics request for a topic that does not exist."""
-    return sent(deletion_by_name([controller.topic_name()], version), version)
+    return client_frame(deletion_by_name([controller.topic_name()], version), version)
 
 
 def inner_response(
@@ -89,7 +89,7 @@ async def _expect_deletion(controller: Controller, name: str, version: int, erro
     If an authorizer denies the deletion to both principals, only the form of the response is checked.
     """
     for principal in PRINCIPAL, ANONYMOUS:
-        envelope = await forward(controller, sent(deletion_by_name([name], version), version), principal)
+        envelope = await forward(controller, client_frame(deletion_by_name([name], version), version), principal)
         result = only(inner_response(envelope, ApiKey.DELETE_TOPICS, version).responses)
         if result.error_code != ErrorCode.TOPIC_AUTHORIZATION_FAILED or await _has_no_authorizer(controller):
             expect(result, error_code=error_code)
@@ -113,7 +113,7 @@ async def _expect_inner_responses(controller: Controller, *, of_newest_versions:
     for request, version, _ in samples:
         if (version == controller.version(request.API_KEY)) == of_newest_versions:
             correlation_id = next(correlation_ids)
-            envelope = await forward(controller, sent(request, version, correlation_id))
+            envelope = await forward(controller, client_frame(request, version, correlation_id))
             inner_response(envelope, ApiKey(request.API_KEY), version, correlation_id)
 
 
@@ -211,9 +211,9 @@ async def unreadable(controller: Controller) -> None:
 )
 async def not_forwardable(controller: Controller) -> None:
     requests = {
-        "Fetch": sent(FetchRequestData(), controller.version(ApiKey.FETCH)),
-        "ApiVersions": sent(ApiVersionsRequestData(), 0),
-        "Envelope": sent(EnvelopeRequestData(client_host_address=ADDRESS), 0),
+        "Fetch": client_frame(FetchRequestData(), controller.version(ApiKey.FETCH)),
+        "ApiVersions": client_frame(ApiVersionsRequestData(), 0),
+        "Envelope": client_frame(EnvelopeRequestData(client_host_address=ADDRESS), 0),
     }
     found = {label: (await forward(controller, each)).error_code for label, each in requests.items()}
     expect_errors(dict.fromkeys(requests, ErrorCode.INVALID_REQUEST), found)

@@ -25,7 +25,7 @@ from pykraft.conformance.case import (
 from pykraft.conformance.controller.api_versions import FORWARDED
 from pykraft.conformance.controller.brokers import WISHES
 from pykraft.conformance.controller.configs import change
-from pykraft.conformance.controller.envelope import forwarded_request, inner_response, sent
+from pykraft.conformance.controller.envelope import client_frame, forwarded_request, inner_response
 from pykraft.conformance.controller.partitions import new_partition
 from pykraft.conformance.controller.quorum_requests import describe, describe_request, fetch_from
 from pykraft.conformance.controller.rounds import in_rounds
@@ -230,7 +230,7 @@ async def forwarded(controller: Controller) -> None:
         keys = [key for key in FORWARDED if key in controller.versions]
         requests += [(samples.request(key, controller.version(key)), controller.version(key)) for key in keys]
     for send, (request, version) in product(senders, requests):
-        envelope = await send(forwarded_request(sent(request, version)))
+        envelope = await send(forwarded_request(client_frame(request, version)))
         if envelope.error_code or request is creation:
             expect(envelope, error_code=ErrorCode.NOT_CONTROLLER)
         else:  # A follower may find a request invalid by itself.

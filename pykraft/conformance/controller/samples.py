@@ -89,7 +89,9 @@ class Samples:
 
     def request(self, key: int, version: int) -> Message:
         """Build the request of an API for a version."""
-        request = self._about_quorum(key) or self._about_topics(key, version) or self._about_settings(key)
+        request = (
+            self._quorum_request(key) or self._topic_request(key, version) or self._config_or_security_request(key)
+        )
         if request is not None:
             return request
         unknown = dict.fromkeys(("broker_id", "controller_id", "voter_id"), self._unknown_id) | {
@@ -98,7 +100,7 @@ class Samples:
         kind = request_class(key)
         return kind(**{name: value for name, value in unknown.items() if name in kind.__struct_fields__})
 
-    def _about_quorum(self, key: int) -> Message | None:
+    def _quorum_request(self, key: int) -> Message | None:
         cluster_id, node_id, epoch = self._other_cluster, self._unknown_id, self._controller.log.leader_epoch
         requests: dict[int, Message] = {
             ApiKey.API_VERSIONS: ApiVersionsRequestData(client_software_name="pykraft", client_software_version="1"),
@@ -110,7 +112,7 @@ class Samples:
         }
         return requests.get(key)
 
-    def _about_topics(self, key: int, version: int) -> Message | None:
+    def _topic_request(self, key: int, version: int) -> Message | None:
         names, topic_id, isr, dirs = (
             self._names,
             self._topic_id,
@@ -142,7 +144,7 @@ class Samples:
         }
         return requests.get(key)
 
-    def _about_settings(self, key: int) -> Message | None:
+    def _config_or_security_request(self, key: int) -> Message | None:
         names, old, new = self._names, alter_configs_request, incremental_alter_configs_request
         acl_filter = (
             AclResourceType.TOPIC,

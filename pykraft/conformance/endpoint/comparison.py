@@ -105,7 +105,7 @@ class View:
         if fields.pop("topic_id", None):
             name = self.topic_names.get(struct.topic_id, "an unknown topic")
             reduced = {"has_topic_id": any(struct.topic_id)} if "name" in fields else {"name": name}
-        topic = topic or self._topic(struct)
+        topic = topic or self._topic_name_of(struct)
         for name, field in fields.items():
             key = "error_code" if name == "partition_error_code" else name
             is_fetched = field.kind == "records"
@@ -120,7 +120,7 @@ class View:
             return {name: value for name, value in reduced.items() if name in _BESIDE_AN_ERROR}
         return reduced
 
-    def _topic(self, struct: ApiStruct) -> str:
+    def _topic_name_of(self, struct: ApiStruct) -> str:
         name = getattr(struct, "name", None) or getattr(struct, "topic", None)
         return name or self.topic_names.get(getattr(struct, "topic_id", b""), "")
 
@@ -163,7 +163,7 @@ class View:
 
     def _wanted(self, topic: str, index: int) -> ApiStruct | None:
         """Return the request's entry for a partition, or None."""
-        entries = (each for own in self.request.topics if self._topic(own) == topic for each in own.partitions)
+        entries = (each for own in self.request.topics if self._topic_name_of(own) == topic for each in own.partitions)
         name = "partition" if self.request.API_KEY == K.FETCH else "partition_index"
         return next((each for each in entries if getattr(each, name) == index), None)
 

@@ -82,7 +82,7 @@ class Followers:
         elif (
             heartbeat is None
             or heartbeat.offset >= stable_offset
-            or self._goes_on_fetching(broker_id, offset, max(since_s, self._silent_from_s(broker_id, heartbeat)))
+            or self._goes_on_fetching(broker_id, offset, max(since_s, self._heartbeat_deadline_s(broker_id, heartbeat)))
         ):
             return None
         else:
@@ -91,7 +91,7 @@ class Followers:
         silence = f", and has sent no Fetch or heartbeat for {silent_s:.0f} s" if silent_s >= SILENCE_S else ""
         return f"broker {broker_id} {lack}{silence}"
 
-    def _silent_from_s(self, broker_id: int, heartbeat: ReportedOffset) -> float:
+    def _heartbeat_deadline_s(self, broker_id: int, heartbeat: ReportedOffset) -> float:
         """Return the monotonic time at which to stop waiting for a broker's next heartbeat.
 
         That is SILENCE_S after its last heartbeat or, if it has reconnected since, RESTART_S after the reconnection.

@@ -37,7 +37,7 @@ ACTIONS = {
     "classic_act": 12,
     "commit": 8,
     "fetch": 3,
-    "administer": 5,
+    "send_admin_request": 5,
     "change_topics": 3,
     "configure": 1,
     "deny": 1,

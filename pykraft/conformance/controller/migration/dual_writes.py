@@ -30,7 +30,7 @@ from pykraft.conformance.controller.configs import (
     replace_configs,
     set_quotas,
 )
-from pykraft.conformance.controller.envelope import ANONYMOUS, PRINCIPAL, forward, inner_response, sent
+from pykraft.conformance.controller.envelope import ANONYMOUS, PRINCIPAL, client_frame, forward, inner_response
 from pykraft.conformance.controller.migration.acl_requests import WRITTEN, create_acls, delete_acls
 from pykraft.conformance.controller.migration.broker_readings import announced_entity, announced_resource, resource_text
 from pykraft.conformance.controller.migration.broker_requests import ADDS_PARTITIONS_SINCE, create_topics, elect_leaders
@@ -480,7 +480,9 @@ async def create_token(migration: MigrationRun, *renewers: str) -> str:
     if version >= TOKEN_OWNER_SINCE_VERSION:
         request.owner_principal_type, request.owner_principal_name = "User", "CN=owner"
     token = inner_response(
-        await forward(controller, sent(request, version), ANONYMOUS if len(renewers) > 1 else PRINCIPAL), key, version
+        await forward(controller, client_frame(request, version), ANONYMOUS if len(renewers) > 1 else PRINCIPAL),
+        key,
+        version,
     )
     if token.error_code == ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED:
         raise SkippedError("this controller has no delegation.token.secret.key")

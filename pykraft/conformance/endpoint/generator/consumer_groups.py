@@ -49,7 +49,7 @@ class ConsumerGroups(Recorder):
             self.leave: 9,
             self.commit: 8,
             self.fetch: 4,
-            self.administer: 5,
+            self.send_admin_request: 5,
         }
 
     def run_action(self) -> None:
@@ -200,7 +200,7 @@ class ConsumerGroups(Recorder):
             K.LIST_GROUPS: {"types_filter": self.vary([[], ["consumer"], ["classic"]])},
         }
 
-    def administer(self) -> None:
+    def send_admin_request(self) -> None:
         key, fields = self.rng.choice(list(self.administration().items()))
         if key in self.versions:
             self.send_fields(key, include_authorized_operations=self.rng.random() < 0.5, **fields)
