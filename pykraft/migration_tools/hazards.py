@@ -6,17 +6,18 @@ controller failover, is a warning. The codes are the names that `Difference` giv
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
 from pykraft.common.java.znode_paths import is_znode_name
 from pykraft.common.terminal import one_line
-from pykraft.common.wording import listed, some
+from pykraft.common.wording import NAMED_MAX, listed, some, some_lines
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
-from pykraft.image.model import ResourceType, ScramKey
+from pykraft.image.model import ConfigResource, ResourceType, ScramKey
 from pykraft.migration import client_entities
 from pykraft.migration.propagator import gets_requests
 from pykraft.migration_tools.codes import Code
@@ -29,6 +30,13 @@ STALE_CONFIGS_SINCE: Final = MetadataVersion.IBP_3_8_IV0
 """The releases of Kafka that support this metadata.version keep the configs of a deleted topic in a replay."""
 SYNC_STOPPERS: Final = Code.ACL_WITH_SLASH, Code.CLIENT_METRICS
 """The codes of the findings because of which a newly elected Kafka controller never ends its sync."""
+UNCHECKED_ID: Final = finding_id(Code.NOT_COMPARED, Code.REPLAYED_LOG)
+"""The id of the finding that records since the copy are gone."""
+WHEN_DISCARDING_LOGS: Final = (
+    "If such a broker is stopped, start it in migration mode. A broker before Kafka 3.7.1 keeps its log at that start:"
+    " stop it, remove its directory __cluster_metadata-0, and start it in migration mode. Never remove that directory"
+    " from a controller"
+)
 
 _ENDLESS_SYNC: Final = (
     "cannot be stored in ZooKeeper. Kafka's controller fails on it in the sync after its election, and ZooKeeper-mode"
@@ -36,31 +44,58 @@ _ENDLESS_SYNC: Final = (
 )
 
 
-def replay_hazards(image: MetadataImage, delta: SingleDelta, *, are_nodes_old: bool = False) -> list[Finding]:
+def replay_hazards(
+    image: MetadataImage, delta: SingleDelta, *, are_nodes_old: bool = False, unchecked: Sequence[int] = ()
+) -> list[Finding]:
     """Return the configs and credentials that Kafka's bug `replayed-log` would get wrong, with their repairs.
 
     `are_nodes_old` means that the controller and all brokers predate the stale configs, which are then only a warning.
+    `unchecked` is the result of `unchecked_brokers`.
     """
     has_zk_broker = any(broker.is_migrating_zk_broker for broker in image.brokers.values())
     severity = Severity.BLOCKER if has_zk_broker else Severity.WARNING
     config_severity = Severity.WARNING if are_nodes_old else severity
     found = [*_lost_users(image, delta, severity)]
-    for topic, keys in sorted(delta.stale_configs.items()):
+    for topic, keys in delta.stale_configs.items():  # In the log's order, so that a shortened list stays the same.
         key_list = one_line(listed(sorted(keys)))
         exists = topic in image.topics_by_name
         found.append(_recreated(topic, key_list, config_severity) if exists else _deleted(topic, key_list))
-    if delta.lacks_records:
+    if unchecked:
+        found.append(_unchecked(unchecked))
+    elif delta.lacks_records:
         found.append(
             warning(
                 Code.NOT_COMPARED,
                 Code.REPLAYED_LOG,
-                f"was not checked for deletions up to offset {delta.snapshot_offset}, since those records are gone or"
-                " cannot be read",
+                "was not checked for all deletions since the copy, since older records are gone or cannot be read",
                 "if a topic was deleted and created again since the copy, set each config of the old topic to the value"
                 " that the new topic should have. Give each deleted SCRAM user a random password",
             )
         )
     return found
+
+
+def config_repair(keys: str) -> str:
+    """Return the repair for a topic that has, or can get, a deleted topic's values of `keys`."""
+    return (
+        f"with `kafka-configs --bootstrap-server`, set {keys} on this topic to the value that the topic should have."
+        " Ask its owner, since `--describe` may show a deleted topic's value, and an old retention or cleanup policy"
+        " would apply at once. Then delete only the keys that the topic should not override"
+    )
+
+
+def _unchecked(brokers: Sequence[int]) -> Finding:
+    return Finding(
+        Code.NOT_COMPARED,
+        Severity.BLOCKER,
+        f"the metadata log of broker {listed(brokers)}",
+        "has records that the controller no longer serves, and ZooKeeper does not rule out that they delete a topic or"
+        " a SCRAM user. In KRaft mode, such a broker can delete a recreated topic's messages, or reject SCRAM logins",
+        "restart each of these brokers once more in migration mode, so that it discards that log. Restart one broker at"
+        f" a time, and only while no partition is under-replicated. {WHEN_DISCARDING_LOGS}. If later trimming of the"
+        " controller's log brings this finding back after those restarts, accept its id",
+        UNCHECKED_ID,
+    )
 
 
 def _recreated(topic: str, keys: str, severity: Severity) -> Finding:
@@ -70,10 +105,8 @@ def _recreated(topic: str, keys: str, severity: Severity) -> Finding:
         f"topic {one_line(topic)}",
         "was deleted and created again. From Kafka 3.8 on, a broker that starts in KRaft mode, or a restarted"
         f" controller, can give it the deleted topic's {keys}. An old retention or cleanup policy deletes messages",
-        f"with `kafka-configs --bootstrap-server`, set {keys} on this topic to the value now in force from the brokers'"
-        " defaults, which `--describe --all` shows. Never set the deleted topic's value: it would apply at once. A"
-        " value that is shown as DYNAMIC_TOPIC_CONFIG is that old one, so take the brokers' default from a topic"
-        " without configs instead. Then delete each of these keys",
+        f"{config_repair(keys)}. If the topic should have the old value, this finding can stay after you have set it:"
+        " then accept its id",
         finding_id(f"{Code.REPLAYED_LOG}:topic", topic),
     )
 
@@ -119,12 +152,17 @@ def _lost_users(image: MetadataImage, delta: SingleDelta, severity: Severity) ->
             )
 
 
-def stuck_replicas(image: MetadataImage, delta: SingleDelta) -> Iterator[Finding]:
+def stuck_replicas(image: MetadataImage, delta: SingleDelta, restarting: Collection[int] = ()) -> Iterator[Finding]:
     """Yield a blocker for each recreated topic that a running ZooKeeper-mode broker does not replicate.
 
-    Kafka's controller does not tell a returning broker of the deletions that it has missed.
+    Kafka's controller does not tell a returning broker of the deletions that it has missed. Brokers that are
+    stopping or `restarting` are left out, since they are outside the ISR anyway.
     """
-    running = {broker.id for broker in image.brokers.values() if gets_requests(broker)}
+    running = {
+        broker.id
+        for broker in image.brokers.values()
+        if gets_requests(broker) and not broker.in_controlled_shutdown and broker.id not in restarting
+    }
     for name in sorted(delta.deleted_topics & image.topics_by_name.keys()):
         out_of_sync = set[int]()
         for partition in image.topics_by_name[name].partitions.values():
@@ -142,14 +180,21 @@ def stuck_replicas(image: MetadataImage, delta: SingleDelta) -> Iterator[Finding
             )
 
 
-def unstorable_metadata(image: MetadataImage) -> Iterator[Finding]:
-    """Yield warnings about the ACLs, subscriptions and quotas that Kafka's controller cannot mirror into ZooKeeper."""
+def unstorable_metadata(image: MetadataImage, controllers: Sequence[str]) -> Iterator[Finding]:
+    """Yield warnings about the ACLs, subscriptions and quotas that Kafka's controller cannot mirror into ZooKeeper.
+
+    `controllers` has the addresses for the printed commands.
+    """
     resource_names = {acl.resource_name for acl in image.acls.values()}
     if names := sorted(name for name in resource_names if not is_znode_name(name)):
         remedy = "delete these ACLs with kafka-acls. If clients need them, first add ACLs for a prefix of the name"
         yield _warning(Code.ACL_WITH_SLASH, "the ACL of", names, _ENDLESS_SYNC, remedy)
     if names := sorted(each.name for each in image.configs if each.type == ResourceType.CLIENT_METRICS):
-        remedy = "delete it with kafka-client-metrics, and create it again after finalizing"
+        commands = [f"`{one_line(_subscription_deletion(image, name, controllers))}`" for name in names]
+        remedy = (
+            f"delete it with {', '.join(some_lines(commands, NAMED_MAX))}, adding --command-config if the controllers"
+            " need a login, and create it again after finalizing. A controller can take a minute to repeat its sync"
+        )
         yield _warning(Code.CLIENT_METRICS, "the client metrics subscription", names, _ENDLESS_SYNC, remedy)
     quota_paths = filter(None, map(client_entities.entity_path, image.client_quotas))
     escaped = (path for path in quota_paths if client_entities.with_escaped_address(path) != path)
@@ -160,6 +205,14 @@ def unstorable_metadata(image: MetadataImage) -> Iterator[Finding]:
             " `pykraft zk diff` lists for this address by hand"
         )
         yield _warning(Code.ESCAPED_ADDRESS, "the quota of", names, problem, remedy)
+
+
+def _subscription_deletion(image: MetadataImage, name: str, controllers: Sequence[str]) -> str:
+    """Return the shell command that deletes a subscription. It fails if it is sent to a ZooKeeper-mode broker."""
+    keys = ",".join(sorted(image.configs[ConfigResource(ResourceType.CLIENT_METRICS, name)]))
+    tool = "kafka-configs", "--bootstrap-controller", ",".join(controllers)
+    entity = "--entity-type", "client-metrics", "--entity-name", name
+    return shlex.join([*tool, "--alter", *entity, "--delete-config", keys])
 
 
 def _warning(code: Code, kind: str, names: list[str], problem: str, remedy: str) -> Finding:

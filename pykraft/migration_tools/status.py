@@ -198,6 +198,8 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a controller that writes /migration after every record has not moved it since its copy or election."""
     hazards: Sequence[Finding] = ()
     """The findings about the changes that Kafka's nodes get wrong, as far as they were checked."""
+    unchecked_brokers: Sequence[int] = ()
+    """The brokers that must discard their metadata logs before KRaft mode; empty if the operator accepts the risk."""
     accepts: Callable[[str], bool] = lambda _: False
     """Tells whether the operator has accepted an id."""
 

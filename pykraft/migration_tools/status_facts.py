@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -30,7 +30,13 @@ from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.broker_releases import are_all_before_3_8
 from pykraft.migration_tools.findings import Acceptances, Finding
-from pykraft.migration_tools.hazards import STALE_CONFIGS_SINCE, replay_hazards, stuck_replicas, unstorable_metadata
+from pykraft.migration_tools.hazards import (
+    STALE_CONFIGS_SINCE,
+    UNCHECKED_ID,
+    replay_hazards,
+    stuck_replicas,
+    unstorable_metadata,
+)
 from pykraft.migration_tools.idle_writes import IDLE_WRITES_SINCE, RECORDS_IN_FLIGHT_MAX
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.live_comparison import BusyZnodes, NoAuthTolerantClient
@@ -50,6 +56,7 @@ from pykraft.migration_tools.status import (
     is_dual_write_working,
     is_of_another_log,
 )
+from pykraft.migration_tools.unchecked_brokers import unchecked_brokers
 from pykraft.migration_tools.zk_comparison import Compare, UnknownSecrets, missing_operations
 from pykraft.migration_tools.zk_survey import ReadStored, stored_metadata, zookeeper_facts
 from pykraft.migration_tools.znode_differences import harms_only_a_rollback, manual_repairs, missing_id, unaccepted
@@ -153,18 +160,22 @@ async def _with_all_znodes_compared(
 async def with_hazards(
     facts: StatusFacts,
     log: LeadersLog,
+    port: ZooKeeperPort | None,
     acceptances: Acceptances,
     *,
     with_deletions: bool,
+    restarting: Collection[int] = (),
     report: Callable[[str], None] = lambda notice: None,
 ) -> StatusFacts:
     """During dual write, return `facts` with the findings about the changes that Kafka's nodes get wrong.
 
-    `with_deletions` includes the checks that need all records since the copy. Raises NodeRequestError.
+    `with_deletions` includes the checks that need all records since the copy. Without a `port`, no broker counts
+    as unchecked. The `restarting` brokers may be outside the ISR. Raises NodeRequestError, ZooKeeperError.
     """
     if not _is_copied(facts) or has_wrong_zookeeper(facts):
         return facts
     found: list[Finding] = []
+    unchecked: list[int] = []
     if with_deletions:
         if log.hides_deletions:
             report("reading the metadata log since the copy, to find deleted topics and users")
@@ -175,12 +186,16 @@ async def with_hazards(
             and log.delta.stale_configs.keys() & image.topics_by_name.keys()
         ):
             are_nodes_old = await are_all_before_3_8(image.brokers.values(), BROKER_TIMEOUT_S)
-        found += replay_hazards(image, log.delta, are_nodes_old=are_nodes_old)
+        if port is not None:
+            unchecked = await unchecked_brokers(port, image, log.delta)
+        found += replay_hazards(image, log.delta, are_nodes_old=are_nodes_old, unchecked=unchecked)
         if facts.has_kafkas_problems:
-            found += stuck_replicas(image, log.delta)
+            found += stuck_replicas(image, log.delta, restarting)
     if facts.has_kafkas_problems:
-        found += unstorable_metadata(facts.image)
-    return replace(facts, hazards=acceptances.apply(found))
+        found += unstorable_metadata(facts.image, log.search.addresses)
+    if unchecked and acceptances.accepts(UNCHECKED_ID):
+        unchecked = []
+    return replace(facts, hazards=acceptances.apply(found), unchecked_brokers=unchecked)
 
 
 def _is_copied(facts: StatusFacts) -> bool:

@@ -1,13 +1,17 @@
 """Tests the findings about deleted topics and users that Kafka's MetadataDelta cannot judge by itself."""
 
+import shlex
+
 import pytest
 
-from pykraft.image.model import ZkMigrationState
+from pykraft.image.model import ResourceType, ZkMigrationState
 from pykraft.migration_tools.findings import shortened
-from pykraft.migration_tools.hazards import replay_hazards, stuck_replicas
+from pykraft.migration_tools.hazards import replay_hazards, stuck_replicas, unstorable_metadata
+from pykraft.migration_tools.orchestrator.progress import Progress
 from pykraft.migration_tools.single_delta import SingleDelta
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
@@ -28,10 +32,30 @@ def test_a_recreated_topic_is_only_a_warning_once_no_broker_is_in_zookeeper_mode
     assert history.findings() == {"replayed-log:topic:orders": "warning"}
 
 
-def test_the_repair_of_a_recreated_topic_says_how_to_recognise_an_old_value_that_already_applies():
+def test_the_repair_of_a_recreated_topic_leaves_the_value_to_the_topics_owner():
     recreate(history := History(), "orders")
     (finding,) = replay_hazards(history.image, history.delta)
-    assert "DYNAMIC_TOPIC_CONFIG" in finding.remedy
+    assert [word in finding.remedy for word in ("should have", "at once", "accept", "default")] == [1, 1, 1, 0]
+
+
+def test_the_repair_of_a_subscription_is_a_quoted_command_for_the_controllers():
+    history, name = History(), "team's $apps"
+    for key in "metrics", "interval.ms":
+        history.add(ConfigRecord(ResourceType.CLIENT_METRICS, name, key, "1"))
+    (finding,) = unstorable_metadata(history.image, ["a:1", "b:1"])
+    words = shlex.split(finding.remedy.split("`")[1])
+    assert words[:3] == ["kafka-configs", "--bootstrap-controller", "a:1,b:1"]
+    assert words[-3:] == [name, "--delete-config", "interval.ms,metrics"]
+
+
+async def test_a_run_prints_no_further_lines_while_applications_keep_deleting_topics():
+    history, lines = History(), []
+    progress = Progress(lines.append)
+    for topic in map(str, range(90, 60, -1)):
+        recreate(history, topic)
+        history.delete(topic)
+        progress.warn(shortened(replay_hazards(history.image, history.delta)))
+    assert len(lines) == 11
 
 
 def test_users_that_a_snapshot_has_lost_block_until_their_passwords_are_set_again():
@@ -75,6 +99,9 @@ def test_only_a_recreated_topic_with_a_running_replica_outside_its_isr_is_report
     for topic, isr in ("first", [2]), ("stuck", [2]), ("healthy", [2, 1]):
         history.add(PartitionRecord(0, history.image.topics_by_name[topic].id, [2, 1], isr, leader=2))
     assert [each.id for each in stuck_replicas(history.image, history.delta)] == ["recreated-topic:stuck"]
+    assert [*stuck_replicas(history.image, history.delta, restarting=[1])] == []
+    history.add(RegisterBrokerRecord(1, is_migrating_zk_broker=True, fenced=False, in_controlled_shutdown=True))
+    assert [*stuck_replicas(history.image, history.delta)] == []
 
 
 def test_many_findings_are_shortened_and_none_shows_the_deleted_topics_value():

@@ -178,7 +178,7 @@ async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
         facts = await status_facts(
             log, port, expected=options.broker_list, lag_max=options.max_lag, on_watch=on_watch, acceptances=acceptances
         )
-        facts = await with_hazards(facts, log, acceptances, with_deletions=options.max_lag == 0, report=say)
+        facts = await with_hazards(facts, log, port, acceptances, with_deletions=options.max_lag == 0, report=say)
         return facts if port is None else await with_copy_checked(facts, port)
 
     async with background_tasks() as nursery:

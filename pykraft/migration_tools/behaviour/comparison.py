@@ -113,6 +113,11 @@ def set_before(before: Observation, now: Observation) -> list[Difference]:
     return [each for each in _controller(before, now) if each in known]
 
 
+def recreated_topics(before: Observation, now: Observation) -> set[str]:
+    """Return the names of the topics that have another topic id than in the baseline."""
+    return {each.subject for each in _topics(before, now) if each.key == "id" and each.now}
+
+
 def latest_offsets(before: Observation, now: Observation) -> dict[str, EndOffsets]:
     """Return the end offsets for the next comparison: those of `now`, or of `before` where `now` has none."""
     latest = dict(before.end_offsets)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from pykraft.common import real_time
@@ -17,6 +17,7 @@ from pykraft.migration_tools.findings import Acceptances, Finding, Severity, blo
 LISTED_MAX: Final = 10
 """The maximum number of differences listed per category. One further finding counts the rest."""
 
+_TOPIC_ASPECTS: Final = Aspect.TOPIC, Aspect.TOPIC_CONFIG, Aspect.REPLICAS
 _ALTER_POLICY: Final = "alter.config.policy.class.name"
 _LOGIN: Final = "give the plan an administrator's login as `broker_command_config`, on a host that reaches the brokers"
 
@@ -26,10 +27,13 @@ def unaccepted(differences: Iterable[Difference], acceptances: Acceptances) -> l
     return [difference for difference in differences if not acceptances.accepts(difference.id)]
 
 
-def difference_findings(differences: Sequence[Difference], baseline: Baseline, *, can_stop: bool) -> list[Finding]:
+def difference_findings(
+    differences: Sequence[Difference], baseline: Baseline, *, can_stop: bool, recreated: Collection[str] = ()
+) -> list[Finding]:
     """Return findings for the differences: blockers if the migration can still stop, otherwise warnings.
 
-    The differences of an aspect beyond the first LISTED_MAX share one finding.
+    The differences of an aspect beyond the first LISTED_MAX share one finding. The old values of `recreated` topics
+    belong to deleted topics, so the advice is not to restore them.
     """
     severity = Severity.BLOCKER if can_stop else Severity.WARNING
     since = real_time.utc_text("%Y-%m-%d %H:%M UTC", baseline.recorded_s)
@@ -40,7 +44,11 @@ def difference_findings(differences: Sequence[Difference], baseline: Baseline, *
             continue
         is_offset = difference.aspect == Aspect.END_OFFSET
         cause = "messages may be lost: check the logs of its replicas" if is_offset else f"the baseline is from {since}"
-        remedy = f"{cause}. Fix it, roll back, or add its id to `accept` in the plan" if can_stop else cause
+        action = "Fix it, roll back, or add its id to `accept` in the plan"
+        if difference.aspect in _TOPIC_ASPECTS and difference.subject in recreated:
+            cause += ", and describes an earlier topic of this name, with another topic id"
+            action = "If the topic was created again on purpose, add this finding's id to `accept` in the plan"
+        remedy = f"{cause}. {action}" if can_stop else cause
         findings.append(
             Finding(
                 Code.CHANGED, severity, one_line(difference.name), one_line(difference.change), remedy, difference.id

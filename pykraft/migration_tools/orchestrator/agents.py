@@ -13,8 +13,10 @@ from types import MappingProxyType
 from typing import Final
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
+from pykraft.common.wording import some
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.config.providers import PROVIDERS
@@ -26,7 +28,7 @@ from pykraft.migration_tools.orchestrator.lock import read_state, update_state
 from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError, ManagedNode
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
 from pykraft.migration_tools.orchestrator.runner import Outcome, Reporter, Runner, approve_all
-from pykraft.migration_tools.orchestrator.state import NodeState
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
 from pykraft.migration_tools.orchestrator.steps import GOALS, Action, Step
 from pykraft.migration_tools.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
 from pykraft.migration_tools.setting_readers import SECRET
@@ -106,6 +108,18 @@ class AgentsCluster(PlannedCluster):
     own: ManagedNode | None = None
     _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
 
+    async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
+        """Read the cluster's state, with a warning if an old agent could leave out the restart of unchecked brokers."""
+        state = await super().poll(forward=forward, acquire_lock=acquire_lock)
+        old = [id_ for id_, report in self._last_reports.items() if report.revision < znodes.DISCARDS_LOGS_SINCE]
+        if not (old and state.unchecked_brokers):
+            return state
+        warning = (
+            f"the agent of node {some(old)} is older than pykraft 0.13. If it leads the migration, it leaves out the"
+            " further restart in migration mode, which can lose messages or logins: upgrade pykraft there first"
+        )
+        return replace(state, warnings=[*state.warnings, warning])
+
     async def _poll_nodes(self) -> dict[int, bool]:
         reports = self._last_reports = await self.reports()
         self.settings = {node_id: report.settings for node_id, report in reports.items()}
@@ -153,6 +167,8 @@ class AgentsCluster(PlannedCluster):
             return None
         if step.no_effect is not None:
             return f"{step.no_effect}. Its agent is too old to repeat the change: upgrade pykraft there"
+        if step.discards_log:
+            return f"the agent of {node} is too old to restart it once more in migration mode: upgrade pykraft there"
         if self.files.needs_new_agent(node.node_id, step.mode):
             return f"the agent of {node} is too old to write the node's new file: upgrade pykraft there"
         return None
@@ -173,7 +189,6 @@ class AgentsExecutor(Executor):
 
         Raises ChangeError if the agent reports a failure, or NodeRequestError if it declines the request as stale.
         """
-        is_repeat = step.no_effect is not None
         while True:
             try:
                 report = (await self._cluster.reports())[node.node_id]
@@ -187,7 +202,7 @@ class AgentsExecutor(Executor):
                 )
             is_stopped = has_tried and node.kind is Kind.CONTROLLER and step.mode is Mode.ZOOKEEPER
             is_changed = not report.settings.is_due and report.settings.mode(runs=report.runs) is step.mode
-            if is_stopped or (is_changed and (has_tried or not is_repeat)):
+            if is_stopped or (is_changed and (has_tried or not step.is_repeat)):
                 return
             await trio.sleep(POLL_INTERVAL_S)
 

@@ -21,7 +21,13 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol, parse_protocol
 from pykraft.migration_tools.behaviour import review
 from pykraft.migration_tools.behaviour.baseline import Baseline, delete_baseline, read_baseline, write_baseline
-from pykraft.migration_tools.behaviour.comparison import Difference, differences, latest_offsets, set_before
+from pykraft.migration_tools.behaviour.comparison import (
+    Difference,
+    differences,
+    latest_offsets,
+    recreated_topics,
+    set_before,
+)
 from pykraft.migration_tools.behaviour.listener import Listener
 from pykraft.migration_tools.behaviour.observation import Aspect, Observation
 from pykraft.migration_tools.behaviour.observer import Logins, Target, observe
@@ -80,7 +86,7 @@ class BehaviourCheck:
         `port` is None once ZooKeeper may be gone. While a rollback is possible, raises FormatVersionError,
         NodeRequestError, ZnodeError, ZooKeeperError.
         """
-        is_finalizing = state.is_final or any(n.kind is Kind.CONTROLLER and n.mode is Mode.KRAFT for n in state.nodes)
+        is_finalizing = state.has_begun_finalizing
         is_restarting = any(n.kind is Kind.BROKER and (n.is_due or n.is_starting or not n.runs) for n in state.nodes)
         if is_restarting or (is_finalizing and occasion is not Occasion.REACHED):
             return []  # Nothing may delay the end of a restart, or of finalizing.
@@ -121,7 +127,8 @@ class BehaviourCheck:
         else:
             assert baseline is not None
             now, changed = await self._compare(baseline, target._replace(baseline=baseline.observation))
-            findings = review.difference_findings(changed, baseline, can_stop=can_stop)
+            recreated = recreated_topics(baseline.observation, now)
+            findings = review.difference_findings(changed, baseline, can_stop=can_stop, recreated=recreated)
             offsets = latest_offsets(baseline.observation, now)
             baseline = msgspec.structs.replace(
                 baseline,

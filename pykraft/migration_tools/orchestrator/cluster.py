@@ -22,12 +22,14 @@ from pykraft.migration_tools.behaviour.observer import Logins
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
+from pykraft.migration_tools.hazards import UNCHECKED_ID, WHEN_DISCARDING_LOGS
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.orchestrator import checks, partitions, shared_hosts
 from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
 from pykraft.migration_tools.orchestrator.broker_views import ListeningBrokers
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
 from pykraft.migration_tools.orchestrator.config_check import ConfigCheck
+from pykraft.migration_tools.orchestrator.discarded_logs import DiscardedLogs
 from pykraft.migration_tools.orchestrator.failover import brokers_not_following
 from pykraft.migration_tools.orchestrator.following_check import FollowingCheck
 from pykraft.migration_tools.orchestrator.last_change import is_log_unread, with_last_change
@@ -70,6 +72,8 @@ from pykraft.zookeeper.port import ZooKeeperPort
 
 CONCURRENT_CHECKS_MAX: Final = 10
 DAY_S: Final = 86_400
+CATCH_UP_S: Final = 60.0
+"""How long after its restart a broker may be outside the ISR of a recreated topic without a warning."""
 
 T = TypeVar("T")
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
@@ -118,6 +122,7 @@ class PlannedCluster:
         self.behaviour = BehaviourCheck(Logins(self._broker_login, self.security), self.acceptances)
         self.following: FollowingCheck | None = FollowingCheck(partial(ListeningBrokers, self._broker_login))
         self.config_check: ConfigCheck | None = ConfigCheck()
+        self.discarded_logs = DiscardedLogs()
         self.read_stored: survey.ReadStored = survey.stored_metadata
         self.read_partitions: ReadPartitions = partitions.partitions_in_zookeeper
         """The function that reads all partitions from ZooKeeper.
@@ -226,7 +231,7 @@ class PlannedCluster:
         elif (other := await self.lock.acquire(port)) is not None:
             return ClusterState(nodes=nodes, lock_owner=other)
         state = await self._poll_cluster([self._with_change(node) for node in nodes], port, forward=forward)
-        state, last = await with_last_change(port, state, self.lock.state.last, self.partitions)
+        state, last = await with_last_change(port, state, self.lock.state.last, self.partitions, forward=forward)
         if acquire_lock and last is not None and last != self.lock.state.last:
             await self.lock.record_seen(port, last)
         if state.outside_quorum and all(node.runs for node in state.controllers):
@@ -235,22 +240,43 @@ class PlannedCluster:
         if self.following is not None:
             state = await self.following.added_to(state, port, self.partitions, self.controller, forward=forward)
         if forward:
-            if not _restarts_further_broker(state):
-                return await self._with_hazards(state)
-            state = await self._with_hazards(await self._compared(port, state, forward=True))
-            return await self._with_wrong_configs(port, state)
+            return await self._with_forward_checks(port, state)
         if state.missing:  # The advice is a failover, before which the hazards have to be repaired.
             with suppress(NodeRequestError):
-                state = await self._with_hazards(state)
+                state = await self._with_hazards(state, None)
         behind = await self._brokers_behind(port, state)
         return msgspec.structs.replace(state, behind=behind, is_log_unread=is_log_unread(state, self.lock.state))
 
-    async def _with_hazards(self, state: ClusterState) -> ClusterState:
-        """Return `state` with the findings about the changes that Kafka's nodes get wrong. Raises NodeRequestError."""
+    async def _with_forward_checks(self, port: ZooKeeperPort, state: ClusterState) -> ClusterState:
+        """Add the hazards, and make the slow comparisons that are due after each broker's restart in KRaft mode."""
+        modes = {node.mode for node in state.nodes if node.kind is Kind.BROKER}
+        if not state.is_dual_write or Mode.KRAFT not in modes or state.has_begun_finalizing:
+            return await self._with_hazards(state, port)
+        step = next_step(state, GOALS[LAST_REVERSIBLE])
+        restarts_broker = step.action is Action.CHANGE and step.phase == LAST_REVERSIBLE and not step.is_urgent
+        if restarts_broker and len(modes) > 1:  # With one mode, every poll compares.
+            state = await self._compared(port, state, forward=True)
+        state = await self._with_hazards(state, port)
+        # A broker with a wrong retention must not get its leaderships back: its followers would delete messages too.
+        if restarts_broker or step.action in (Action.RESTORE_LEADERS, Action.DONE):
+            return await self._with_wrong_configs(port, state)
+        return state
+
+    async def _with_hazards(self, state: ClusterState, port: ZooKeeperPort | None) -> ClusterState:
+        """Return `state` with the findings about the changes that Kafka's nodes get wrong.
+
+        Without a `port`, no broker counts as unchecked. Raises NodeRequestError, ZooKeeperError.
+        """
         if state.status is None or self.log is None or not self.checks_hazards:
             return state
-        found = (await with_hazards(state.status, self.log, self.acceptances, with_deletions=True)).hazards
-        return msgspec.structs.replace(state, hazards=[*map(_without_second_wait, found)])
+        shared = self.lock.state
+        is_recent = shared.node_id is not None or real_time.time() - shared.changed_s < CATCH_UP_S
+        restarting = [shared.last.node_id] if shared.last is not None and is_recent else []
+        status = await with_hazards(
+            state.status, self.log, port, self.acceptances, with_deletions=True, restarting=restarting
+        )
+        unchecked = self.discarded_logs.still_due(status, real_time.time())
+        return msgspec.structs.replace(state, hazards=[*map(_for_a_run, status.hazards)], unchecked_brokers=unchecked)
 
     async def _with_wrong_configs(self, port: ZooKeeperPort, state: ClusterState) -> ClusterState:
         """Add to the hazards the topics whose configs differ from the log on a broker that is in KRaft mode."""
@@ -507,19 +533,18 @@ class PlannedCluster:
         return [str(node) for node_id, node in self.nodes.items() if node_id in ids or node_id == self.changed]
 
 
-def _without_second_wait(finding: Finding) -> Finding:
-    """Turn the blocker about a replica outside the ISR into a warning, since the health checks wait for the ISR."""
-    is_about_isr = finding.code is Code.RECREATED_TOPIC and finding.severity is Severity.BLOCKER
-    return msgspec.structs.replace(finding, severity=Severity.WARNING) if is_about_isr else finding
-
-
-def _restarts_further_broker(state: ClusterState) -> bool:
-    """Return whether the next step restarts another broker in KRaft mode, after at least one has already moved."""
-    modes = {node.mode for node in state.nodes if node.kind is Kind.BROKER}
-    if not state.is_dual_write or len(modes) == 1:
-        return False
-    step = next_step(state, GOALS[LAST_REVERSIBLE])
-    return step.action is Action.CHANGE and step.mode is Mode.KRAFT and not step.is_urgent
+def _for_a_run(finding: Finding) -> Finding:
+    """Turn a blocker into a warning if the run resolves it: it waits for the ISR, and restarts unchecked brokers."""
+    if finding.severity is not Severity.BLOCKER:
+        return finding
+    as_warning = msgspec.structs.replace(finding, severity=Severity.WARNING)
+    if finding.id == UNCHECKED_ID:
+        remedy = (
+            "the stage kraft-brokers first restarts each such broker once more in migration mode, so that it discards"
+            f" that log. `pykraft migration status --max-lag 0` names the brokers. {WHEN_DISCARDING_LOGS}"
+        )
+        return msgspec.structs.replace(as_warning, subject="the metadata log of a ZooKeeper-mode broker", remedy=remedy)
+    return as_warning if finding.code is Code.RECREATED_TOPIC else finding
 
 
 def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:

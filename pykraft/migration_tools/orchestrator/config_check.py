@@ -21,6 +21,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration_tools.behaviour.observation import Facts
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding, Severity, finding_id
+from pykraft.migration_tools.hazards import config_repair
 
 CHANGE_IN_FLIGHT_S: Final = 3.0
 """How long a broker's config must differ from the log before it counts, since the config may just have changed."""
@@ -32,18 +33,27 @@ ReadOverrides: TypeAlias = Callable[[int, Sequence[str]], Awaitable[Facts]]
 
 
 class ConfigCheck:
-    """Compares each KRaft-mode broker with the log, until it has matched once since its last start."""
+    """Compares each KRaft-mode broker with the log, until it has matched once since its last start.
+
+    After the last broker's restart, all are compared again, since a topic may have been created again meanwhile.
+    """
 
     def __init__(self) -> None:
         self._matched_epochs: dict[int, int] = {}
+        self._had_zk_broker = False
 
     async def findings(self, read_image: ReadImage, read_overrides: ReadOverrides) -> list[Finding]:
         """Return a blocker for each topic with a wrong config, and a warning for each broker that hides topics.
 
         Raises NodeRequestError if the log cannot be read.
         """
+        brokers = list((await read_image()).brokers.values())
+        has_zk_broker = any(broker.is_migrating_zk_broker for broker in brokers)
+        if self._had_zk_broker and not has_zk_broker:
+            self._matched_epochs.clear()
+        self._had_zk_broker = has_zk_broker
         found = []
-        for broker in list((await read_image()).brokers.values()):
+        for broker in brokers:
             if broker.is_migrating_zk_broker or broker.fenced or self._matched_epochs.get(broker.id) == broker.epoch:
                 continue
             comparison = _Comparison(broker.id, read_image, read_overrides)
@@ -103,8 +113,7 @@ def _wrong_config(broker_id: int, topic: str, keys: Sequence[str]) -> Finding:
         f"topic {one_line(topic)}",
         f"has another {one_line(listed(keys))} on broker {broker_id} than in the metadata log. A wrong retention or"
         " cleanup policy deletes messages, so act now",
-        "with `kafka-configs --bootstrap-server`, set each of these keys to the value that the topic should have, never"
-        f" to the one that broker {broker_id} shows. Then delete the keys that the topic should not override",
+        config_repair(one_line(listed(keys))),
         finding_id(Code.WRONG_CONFIG, topic),
     )
 

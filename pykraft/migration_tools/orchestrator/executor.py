@@ -89,6 +89,9 @@ class Executor:
         assert state is not None
         assert log is not None
         last = await begun_change(port, step, self._cluster.lock.state.last, self._cluster.partitions)
+        if step.discards_log and state.status is not None and (broker := state.status.image.brokers.get(node.node_id)):
+            last = msgspec.structs.replace(last, epoch_before=broker.epoch)
+            self._cluster.discarded_logs.epochs_before[broker.id] = broker.epoch
         follows_log = last.is_stop(node.kind) and state.is_claimed and state.status is not None
         if follows_log and await self._release.prepare(port, log, self.report):
             last = msgspec.structs.replace(last, raised_versions=True)
@@ -98,7 +101,7 @@ class Executor:
             step.mode,
             self._cluster.files.published_for(node.node_id),
             is_new=step.is_new,
-            is_repeat=step.no_effect is not None,
+            is_repeat=step.is_repeat,
             last=last,
         )
         self._cluster.changed = node.node_id

@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.migration_tools.hazards import UNCHECKED_ID
 from pykraft.migration_tools.orchestrator.leaderships import led_by_others
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.partitions import Partition
@@ -46,11 +47,17 @@ async def begun_change(
 
 
 async def with_last_change(
-    port: ZooKeeperPort, state: ClusterState, last: LastChange | None, partitions: Sequence[Partition]
+    port: ZooKeeperPort,
+    state: ClusterState,
+    last: LastChange | None,
+    partitions: Sequence[Partition],
+    *,
+    forward: bool = True,
 ) -> tuple[ClusterState, LastChange | None]:
     """Check whether the last node change has taken effect, and which leaderships the node has yet to regain.
 
-    Returns the updated cluster state and change record. Raises ZooKeeperError.
+    Returns the updated cluster state and change record. A rollback, which is not `forward`, does not need a broker to
+    have discarded its metadata log. Raises ZooKeeperError.
     """
     node = next((each for each in state.nodes if last is not None and each.node_id == last.node_id), None)
     if last is None or node is None or node.is_due or node.mode is not last.mode:
@@ -58,6 +65,8 @@ async def with_last_change(
     if not last.is_seen:
         has_old_znode = last.czxid is not None and last.czxid == await _czxid(port, node.node_id)
         starting = replace(node, is_starting=True, has_old_znode=has_old_znode)
+        if isinstance(last.epoch_before, int) and forward and not state.accepts(UNCHECKED_ID):
+            starting = replace(starting, epoch_before=last.epoch_before)
         if not is_seen(state, starting):
             return replace(state, nodes=[starting if each is node else each for each in state.nodes]), last
     displaced = [] if last.not_led is None else led_by_others(partitions, node.node_id, last.not_led)

@@ -35,7 +35,7 @@ def removed_brokers(state: ClusterState) -> list[int]:
 
 def forward_refusals(state: ClusterState, *, finalizes: bool) -> Iterator[Reason]:
     """Yield the reasons why added or removed nodes prevent the migration from continuing."""
-    if state.is_final or any(node.mode is Mode.KRAFT for node in state.controllers):
+    if state.has_begun_finalizing:
         yield from (Wait.ADDED_TOO_LATE(node=node) for node in _new_brokers(state))
     if (status := state.status) is None or state.is_final:
         return

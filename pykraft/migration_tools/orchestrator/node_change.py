@@ -9,6 +9,7 @@ from pykraft.migration_tools.orchestrator.format_command import deletes, prepare
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.plan import Plan
 from pykraft.migration_tools.orchestrator.state import NodeState
+from pykraft.migration_tools.orchestrator.steps import discards_log
 
 
 class Command(NamedTuple):
@@ -43,6 +44,8 @@ class NodeChange(NamedTuple):
         """A description of the restart or stop and its settings. It omits the commands, which may hold passwords."""
         is_stop = self.node.kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
         action = f"stop {self.node}" if is_stop else f"restart {self.node} in {self.mode.label} mode"
+        if discards_log(self.phase, self.mode):
+            action += " once more, so that it discards its metadata log"
         return "\n    ".join([action, *self.settings])
 
 

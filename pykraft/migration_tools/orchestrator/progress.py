@@ -11,6 +11,8 @@ import trio
 
 SIGN_OF_LIFE_S: Final = 30.0
 """The interval between progress lines during a wait. For long waits it grows to a tenth of the time waited."""
+_FURTHER_FINDINGS: Final = re.compile(r"[\d,]+ further findings?")
+_CATCH_UP: Final = re.compile(r"(?<=partitions: )(?s:.*)|\d+(?= (partitions|records|changes))")
 
 Reporter: TypeAlias = Callable[[str], None]
 """Receives progress messages."""
@@ -37,10 +39,10 @@ class Progress:
         self._reported_s = trio.current_time()
 
     def warn(self, warnings: Iterable[str]) -> None:
-        """Report each warning once."""
+        """Report each warning once. A line that counts further findings is not repeated for another count."""
         for text in warnings:
-            if text not in self._warned:
-                self._warned.add(text)
+            if (kind := _FURTHER_FINDINGS.sub("", text)) not in self._warned:
+                self._warned.add(kind)
                 self._reporter(as_warning(text))
 
     def begin(self, *reasons: str) -> None:
@@ -93,4 +95,4 @@ def duration(seconds: float) -> str:
 
 def _kinds(reasons: Sequence[str]) -> list[str]:
     """Strip counts and partition lists from wait reasons, since these change at every poll during a catch-up."""
-    return [re.sub(r"(?<=partitions: )(?s:.*)|\d+(?= (partitions|records|changes))", "", reason) for reason in reasons]
+    return [_CATCH_UP.sub("", _FURTHER_FINDINGS.sub("", reason)) for reason in reasons]

@@ -26,6 +26,7 @@ from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.migration_tools.orchestrator.progress import Progress, as_warning
 from pykraft.migration_tools.orchestrator.progress import Reporter as Reporter
 from pykraft.migration_tools.orchestrator.steps import (
+    DISCARD_LOG,
     FINALIZED,
     ROLLBACK,
     STALLED_S,
@@ -180,6 +181,14 @@ def _warnings(findings: Sequence[Finding]) -> list[str]:
     return [str(finding) for finding in findings if finding.severity is Severity.WARNING]
 
 
+class _Restart(NamedTuple):
+    """Identifies a node's restart or stop within a run, whatever the number of its attempts."""
+
+    node_id: int
+    mode: Mode
+    discards_log: bool = False
+
+
 class _StallClock:
     """Measures the time since a run last made progress, by executing a step or by a partition catching up."""
 
@@ -230,11 +239,11 @@ class Runner:
         self._cluster, self._executor, self._phases, self._timeout_s = cluster, executor, phases, timeout_s
         self._approver, self._scope = approver, scope
         self._poll_interval_s = poll_interval_s or POLL_INTERVAL_S
-        self._approved: set[tuple[str, int | None]] = set()
+        self._approved: set[tuple[str, int | None, bool]] = set()
         self._progress = Progress(reporter)
         executor.report = self._progress.report
         self._notified = self._approval_prompt = ""
-        self._tries: Counter[tuple[int, Mode]] = Counter()
+        self._tries: Counter[_Restart] = Counter()
         self._executed_s = trio.current_time()
         self._stalled_since_s = math.inf
         self._remedies = 0
@@ -326,7 +335,10 @@ class Runner:
             step = next_step(state, self._phases)
             if state.lock_owner is None:
                 progress.warn(warnings(state, self._phases))
-                left = {(node.node_id, phase.mode) for phase, node in changes_left(state, self._phases)}
+                left = {
+                    _Restart(node.node_id, phase.mode, phase is DISCARD_LOG)
+                    for phase, node in changes_left(state, self._phases)
+                }
                 progress.total = len(self._tries.keys() | left)
             if step.action is Action.CHANGE and not step.is_urgent:
                 self._cluster.changes(state, self._phases)  # Raises now if a later change is impossible.
@@ -364,7 +376,9 @@ class Runner:
         """
         if step.no_effect is None or step.node is None:
             return step
-        tries = self._tries[step.node.node_id, step.mode]
+        tries = self._tries[_Restart(step.node.node_id, step.mode, step.discards_log)]
+        if step.discards_log and step.node.mode is Mode.KRAFT:  # The broker became unchecked during that restart.
+            tries = self._tries[_Restart(step.node.node_id, Mode.KRAFT)]
         if tries and trio.current_time() - self._executed_s < NORMAL_RESTART_S:
             return Step(Action.WAIT, step.phase, reasons=(awaited(step.node),), advice=(step.no_effect, *step.advice))
         if tries >= (TRIES_MAX if step.node.runs else 1):
@@ -426,7 +440,7 @@ class Runner:
         else:
             self._progress.begin("the state of the cluster is being read")
         if step.node is not None:
-            self._tries[step.node.node_id, step.mode] += 1
+            self._tries[_Restart(step.node.node_id, step.mode, step.discards_log)] += 1
             self._executed_s = trio.current_time()
 
     def _announce(self, step: Step) -> None:
@@ -434,7 +448,9 @@ class Runner:
         if step.action is not Action.RESTORE_LEADERS:
             self._progress.phase = step.phase
         if step.node is not None:
-            self._progress.number = len(self._tries.keys() | {(step.node.node_id, step.mode)})
+            self._progress.number = len(
+                self._tries.keys() | {_Restart(step.node.node_id, step.mode, step.discards_log)}
+            )
         if (text := self._describe(step)) != self._approval_prompt:
             if step.no_effect is not None:
                 self._progress.report(step.no_effect)
@@ -457,13 +473,13 @@ class Runner:
         settings = self._cluster.differences(step.node.node_id, step.mode)
         return NodeChange(step.phase, step.node, step.mode, settings).description
 
-    def _approval_key(self, step: Step) -> tuple[str, int | None]:
-        """Return what one approval covers: a whole phase, or one node in a phase."""
+    def _approval_key(self, step: Step) -> tuple[str, int | None, bool]:
+        """Return what one approval covers: a whole phase, or one restart of a node in a phase."""
         if step.action is Action.UNREGISTER and self._scope is ApprovalScope.EACH:
-            return step.phase, step.removed[0]
+            return step.phase, step.removed[0], False
         if self._scope is not ApprovalScope.EACH or step.phase == FINALIZED or step.node is None:
-            return step.phase, None
-        return step.phase, step.node.node_id
+            return step.phase, None, False
+        return step.phase, step.node.node_id, step.discards_log
 
     def _needs_approval(self, step: Step) -> bool:
         if step.is_urgent or self._approver is approve_all or self._approval_key(step) in self._approved:

@@ -24,7 +24,8 @@ class NodeState(msgspec.Struct, frozen=True):
 
     `is_starting` means that the restart command has finished, but the node has not yet been seen running in `mode`.
     `has_old_znode` means that a starting broker's znode in /brokers/ids predates the restart. `error` is the last error
-    in a stopped node's log, if that log can be read.
+    in a stopped node's log, if that log can be read. `epoch_before` is the former epoch of a starting broker that was
+    restarted to discard its metadata log.
     """
 
     node_id: int
@@ -35,6 +36,7 @@ class NodeState(msgspec.Struct, frozen=True):
     is_starting: bool = False
     has_old_znode: bool = False
     error: str = ""
+    epoch_before: int | None = None
 
     def __str__(self) -> str:
         return f"{self.kind} {self.node_id}"
@@ -61,7 +63,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     - `missing` names what ZooKeeper lacks during dual write. `missing_values` shows the first of these as ZooKeeper and
       the log have them, and `znode_repairs` says which znodes have to be repaired by hand.
     - `hazards` are the findings about changes that Kafka's nodes get wrong. A blocker among them prevents only the
-      start of a broker in KRaft mode.
+      start of a broker in KRaft mode, and the end of that stage.
+    - `unchecked_brokers` must restart once more in migration mode before KRaft mode, to discard their metadata logs.
     - `blockers` prevent every change, and `warnings` do not.
     - `reversible_until` is the earliest time for finalizing, as text, and `reversible_s` the time left.
     - `without_backup` are the brokers whose ZooKeeper-mode settings are not known.
@@ -91,6 +94,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     missing_values: Sequence[str] = ()
     znode_repairs: Sequence[str] = ()
     hazards: Sequence[Finding] = ()
+    unchecked_brokers: Collection[int] = ()
     closed_addresses: Sequence[str] = ()
     is_log_unread: bool = False
     following: Following = msgspec.field(default_factory=Following)
@@ -103,6 +107,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_final(self) -> bool:
         return self.status is not None and self.status.image.zk_migration_state is ZkMigrationState.POST_MIGRATION
+
+    @property
+    def has_begun_finalizing(self) -> bool:
+        return self.is_final or any(node.mode is Mode.KRAFT for node in self.controllers)
 
     @property
     def is_dual_write(self) -> bool:
@@ -210,6 +218,8 @@ def without_effect(state: ClusterState, node: NodeState) -> Reason | None:
         return Wait.NOT_STOPPED(node=node) if node.runs else None
     if is_down(state, node):
         return died(node)
+    if _runs_in_old_epoch(state, node):
+        return Wait.OLD_EPOCH(node=node)
     if (mode := _old_mode(state, node)) is None:
         return None
     return Wait.OLD_MODE(node=node, mode=mode.label)
@@ -218,6 +228,14 @@ def without_effect(state: ClusterState, node: NodeState) -> Reason | None:
 def died(node: NodeState) -> Reason:
     """Return the wait reason that says a node is not running after its restart."""
     return Wait.DIED(node=node, mode=node.mode.label, error=node.logged)
+
+
+def _runs_in_old_epoch(state: ClusterState, node: NodeState) -> bool:
+    """Return whether a broker that should discard its metadata log seems to run as it did before its restart."""
+    registration = None if state.status is None else state.status.image.brokers.get(node.node_id)
+    if registration is None or node.epoch_before is None or registration.epoch > node.epoch_before:
+        return False
+    return node.has_old_znode or not registration.fenced
 
 
 def _old_mode(state: ClusterState, node: NodeState) -> Mode | None:
@@ -254,7 +272,7 @@ def not_registered(state: ClusterState, node: NodeState) -> Reason | None:
     registration = state.status.image.brokers.get(id_)
     if registration is None or registration.fenced or registration.is_migrating_zk_broker is (node.mode is Mode.KRAFT):
         return Wait.NOT_WITH_CONTROLLERS(node=node, mode=node.mode.label)
-    return None
+    return Wait.OLD_EPOCH(node=node) if _runs_in_old_epoch(state, node) else None
 
 
 def _old_registration(state: ClusterState, node: NodeState) -> Reason | None:

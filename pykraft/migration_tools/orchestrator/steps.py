@@ -67,6 +67,8 @@ ROLLBACK: Final = (
     Phase("controllers stopped", Kind.CONTROLLER, Mode.ZOOKEEPER),
     Phase("brokers in ZooKeeper mode", Kind.BROKER, Mode.ZOOKEEPER),
 )
+DISCARD_LOG: Final = Phase(FORWARD[2].name, Kind.BROKER, Mode.MIGRATION)
+"""The further restart of an unchecked broker, directly before its restart in KRaft mode. See `unchecked_brokers`."""
 
 STAGES: Final = tuple(phase.name for phase in FORWARD)
 LAST_REVERSIBLE, FINALIZED = STAGES[-2:]
@@ -128,6 +130,16 @@ class Step(msgspec.Struct, frozen=True):
     backlog: int = 0
 
     @property
+    def discards_log(self) -> bool:
+        """Whether the step restarts a broker in migration mode only to make it discard its metadata log."""
+        return discards_log(self.phase, self.mode)
+
+    @property
+    def is_repeat(self) -> bool:
+        """Whether the node is restarted or stopped even if its file already sets `mode`."""
+        return self.no_effect is not None or self.discards_log
+
+    @property
     def is_locked_out(self) -> bool:
         """Whether the step waits for the lock of another orchestrator."""
         return any(reason.kind is Wait.LOCKED for reason in self.reasons)
@@ -139,16 +151,23 @@ class Step(msgspec.Struct, frozen=True):
         return [f"{each}\n    {each.advice}" if each.advice else each for each in found]
 
 
+def discards_log(phase: str, mode: Mode) -> bool:
+    """Return whether a change to `mode` in the phase of this name is the restart DISCARD_LOG."""
+    return (phase, mode) == (DISCARD_LOG.name, DISCARD_LOG.mode)
+
+
 def changes_ahead(
-    nodes: Sequence[NodeState], phases: Sequence[Phase], leaders: Collection[int] = ()
+    nodes: Sequence[NodeState], phases: Sequence[Phase], leaders: Collection[int] = (), unchecked: Collection[int] = ()
 ) -> Iterator[tuple[Phase, NodeState]]:
     """Yield every node change up to the end of `phases`, in order, with the state of the node before the change. In
-    each phase, nodes that are down come first and `leaders` last."""
+    each phase, nodes that are down come first and `leaders` last. The `unchecked` brokers also get DISCARD_LOG."""
     order = sorted(nodes, key=lambda node: (node.runs, node.node_id in leaders, node.node_id))
     now = {node.node_id: node for node in order}
     for phase in phases:
         for node in list(now.values()):
             if node.kind is phase.kind and (node.mode > phase.mode if phases is ROLLBACK else node.mode < phase.mode):
+                if phase is FORWARD[2] and node.node_id in unchecked:
+                    yield DISCARD_LOG, node
                 yield phase, node
                 now[node.node_id] = msgspec.structs.replace(node, mode=phase.mode)
 
@@ -156,10 +175,10 @@ def changes_ahead(
 def changes_left(state: ClusterState, phases: Sequence[Phase]) -> list[tuple[Phase, NodeState]]:
     """Return the remaining node restarts and stops in order, starting with an unfinished one, if any."""
     if (unfinished := _unfinished_change(state, phases)) is None:
-        return list(changes_ahead(state.nodes, phases, state.leaders))
+        return list(changes_ahead(state.nodes, phases, state.leaders, state.unchecked_brokers))
     phase, node = unfinished
     nodes = [msgspec.structs.replace(each, mode=phase.mode) if each is node else each for each in state.nodes]
-    return [unfinished, *changes_ahead(nodes, phases, state.leaders)]
+    return [unfinished, *changes_ahead(nodes, phases, state.leaders, {*state.unchecked_brokers} - {node.node_id})]
 
 
 def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
@@ -179,7 +198,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     if stops_a_node or (step.action is Action.DONE and FORWARD[1] in phases):
         found += unchecked_warnings(state, step.node)
     has_kraft_broker = any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in state.nodes)
-    if stops_a_node and step.node is not None and step.mode is Mode.KRAFT and not has_kraft_broker:
+    if stops_a_node and step.node is not None and step.phase == LAST_REVERSIBLE and not has_kraft_broker:
         found += idle_warnings(state, step.node)
     return [*found, *membership.rollback_warnings(state)] if phases is ROLLBACK else found
 
@@ -238,7 +257,7 @@ def _with_advice(state: ClusterState, step: Step) -> Step:
 
 
 def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
-    ahead = next(changes_ahead(state.nodes, phases, state.leaders), None)
+    ahead = next(changes_ahead(state.nodes, phases, state.leaders, state.unchecked_brokers), None)
     for phase in phases:
         if phase is ROLLBACK[-1] and state.is_claimed:
             if reasons := missing_problems(state):
@@ -247,10 +266,14 @@ def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
                 return Step(Action.RELEASE, phase.name, is_urgent=True)
             sign = "a controller responds" if state.is_rejected else "the quorum has a leader"
             return Step(Action.WAIT, phase.name, reasons=(Wait.UNSEEN_CONTROLLER(sign=sign),))
-        if ahead is not None and ahead[0] is phase:
+        if ahead is not None and ahead[0].name == phase.name:
+            if phase is FORWARD[2] and ahead[1].is_starting:  # Its restart in migration mode has to end first.
+                return Step(Action.WAIT, phase.name, reasons=health_problems(state) or (awaited(ahead[1]),))
             return _change(state, phases, *ahead)
         if reasons := _unfinished_stages(state, phase):
             return Step(Action.WAIT, phase.name, reasons=reasons, remedy=_remedy(state, phase))
+        if phase is FORWARD[2] and not state.has_begun_finalizing and (reasons := hazard_problems(state)):
+            return Step(Action.WAIT, phase.name, reasons=reasons)
     reasons = health_problems(state)
     return Step(Action.WAIT if reasons else Action.DONE, phases[-1].name, reasons=reasons)
 
@@ -281,7 +304,7 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
         reasons = reasons or spare_replica_problems(state, brokers)
     if phases is ROLLBACK and not (node.is_due or node.is_starting):
         reasons += missing_problems(state)
-    if phase is FORWARD[2]:
+    if phase in (FORWARD[2], DISCARD_LOG):
         reasons += hazard_problems(state)
     reasons += tuple(Wait.FINDING(finding=each) for each in state.blockers)
     return Step(Action.WAIT, phase.name, reasons=reasons) if reasons else change
@@ -295,6 +318,9 @@ def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Ph
         is_in_zookeeper = state.zookeeper is not None and node.node_id in state.zookeeper.brokers
         if phases is ROLLBACK and state.has_no_controller and is_in_zookeeper and node.mode is not Mode.KRAFT:
             continue  # The broker runs and does not need the quorum. A controller for the cluster comes first.
+        is_unchecked = node.node_id in state.unchecked_brokers or node.epoch_before is not None
+        if is_unchecked and phases is not ROLLBACK and node.mode is not Mode.ZOOKEEPER:
+            return DISCARD_LOG, node
         mode = _rollback_mode(state, node) if phases is ROLLBACK else node.mode
         table = (*ROLLBACK, *FORWARD) if phases is ROLLBACK else (*FORWARD, *ROLLBACK)
         return next(phase for phase in table if (phase.kind, phase.mode) == (node.kind, mode)), node
@@ -312,7 +338,7 @@ def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
     # A new controller would be formatted again, so it has to wait while there are blockers.
     elif is_down(state, node) and not (state.blockers and not node.is_due and is_new(state, node)):
         step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=is_new(state, node))
-    elif reasons := _earlier_stages(state, phase, node):
+    elif reasons := _earlier_stages(state, FORWARD[2] if phase is DISCARD_LOG else phase, node):
         step = Step(Action.WAIT, phase.name, reasons=reasons)
     else:
         step = _change(state, phases, phase, node)

@@ -123,6 +123,11 @@ class Wait(Enum):
         "{node} still runs in {mode} mode: its `restart` command has not given it the new file",
         "correct that command, and run again",
     )
+    OLD_EPOCH = _Row(
+        "{node} still has its old broker epoch: its `restart` command has not restarted it",
+        "that command must restart a broker even if its file is unchanged. Correct the command or restart the broker by"
+        " hand, and run again",
+    )
     NOT_STOPPED = _Row(
         "{node} still runs: its `stop` command has not stopped it", "correct that command, and run again"
     )

@@ -18,8 +18,10 @@ from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, Nod
 from pykraft.zookeeper.znodes import ZnodeError
 
 FORMAT_VERSION: Final = 1
-REVISION: Final = 1
+REVISION: Final = 2
 """The capability level that this release's agents report. Agents of revision 0 cannot repeat a restart."""
+DISCARDS_LOGS_SINCE: Final = 2
+"""As the orchestrator, an agent of an earlier revision does not let unchecked brokers discard their metadata logs."""
 ROOT: Final = "/pykraft-migration"
 LOCK: Final = f"{ROOT}/conductor"
 REPORTS: Final = f"{ROOT}/nodes"
@@ -35,7 +37,8 @@ class LastChange(msgspec.Struct, frozen=True):
     For a broker, `czxid` identifies its znode in /brokers/ids before the restart. `not_led` lists the partitions of
     which it was the preferred replica but not the leader, and becomes None once it has regained its other leaderships.
     For a controller's stop, `raised_versions` means that the partition state znodes' versions have reached the
-    partition epochs.
+    partition epochs. `epoch_before` is set if a broker restarts to discard its metadata log: its mode stays the same,
+    so only a higher broker epoch shows that restart.
     """
 
     node_id: int
@@ -44,6 +47,7 @@ class LastChange(msgspec.Struct, frozen=True):
     not_led: Sequence[str] | None = None
     is_seen: bool = False
     raised_versions: bool = False
+    epoch_before: int | msgspec.UnsetType = msgspec.UNSET
 
     def is_stop(self, kind: Kind) -> bool:
         """Return whether this change stops the node, as it does for a controller that returns to ZOOKEEPER mode."""

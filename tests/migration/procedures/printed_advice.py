@@ -88,7 +88,7 @@ async def _write_by_hand(operator, subject):
 
 async def _repair(operator, name, remedy):
     defaults = {key: value for key, value in DEFAULTS.items() if key in remedy}
-    if "to the value now in force" in remedy:
+    if "to the value that the topic should have" in remedy:
         await send(operator, admin.alter_configs(defaults, name, None))
         await send(operator, admin.alter_configs(dict.fromkeys(defaults), name, None))
     elif znode := re.search(r"delete the znode (\S+) if it exists. Then create the topic", remedy):
@@ -101,5 +101,5 @@ async def _repair(operator, name, remedy):
     elif "delete these ACLs" in remedy:
         await send(operator, DeleteAclsRequestData([DeleteAclsFilter(_ANY, name, _ANY, None, None, _ANY, _ANY)]))
     else:
-        assert "delete it with kafka-client-metrics" in remedy
+        assert f"--entity-name {name} --delete-config interval.ms" in remedy
         await send(operator, subscription(name, None))

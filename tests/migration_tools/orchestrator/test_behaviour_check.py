@@ -184,3 +184,14 @@ async def test_a_damaged_baseline_does_not_block_a_rollback(autojump_clock, clus
     await set_data(cluster.port, ROOT, b'{"format":2}', ANY_VERSION)
     assert await cluster.run(ROLLBACK) is Outcome.REACHED
     assert "format version 2" in cluster.output
+
+
+@pytest.mark.parametrize(("topic_id", "invites_old_value"), [("AAA", True), ("BBB", False)])
+async def test_the_advice_is_not_to_restore_the_config_of_a_deleted_topic(
+    autojump_clock, cluster, topic_id, invites_old_value
+):
+    assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
+    changes = ("topic", "orders", "id", topic_id), ("topic-config", "orders", "retention.ms", None)
+    cluster.behave = lambda _: observation(*changes)
+    assert await cluster.run(KRAFT_BROKERS, ["changed:topic:orders:id"]) is Outcome.DIFFERS
+    assert ("Fix it" in cluster.output, "`accept`" in cluster.output) == (invites_old_value, True)

@@ -17,11 +17,12 @@ RIGHT = {"orders": {RATIO: "0.5"}, "plain": {}}
 STALE = RIGHT | {"plain": {"retention.ms": "1"}}
 
 
-async def ids_for(check, *responses):
+async def ids_for(check, *responses, has_zk_broker=True):
     """Return the ids of the findings if broker 2 gives these responses, and then repeats the last one."""
     history, left = History(), list(responses)
     history.add(FeatureLevelRecord("metadata.version", 21))
     history.add(RegisterBrokerRecord(broker_id=2, fenced=False))
+    history.add(RegisterBrokerRecord(broker_id=1, is_migrating_zk_broker=has_zk_broker, fenced=not has_zk_broker))
     for topic in RIGHT:
         history.create(topic)
     history.configure("orders", RATIO, "0.50")
@@ -35,7 +36,11 @@ async def ids_for(check, *responses):
             raise NodeRequestError("refused")
         return {topic: response[topic] for topic in topics if topic in response}
 
-    return [each.id for each in await check.findings(read_image, read_overrides)]
+    found = await check.findings(read_image, read_overrides)
+    for each in found:
+        is_wrong = each.id.startswith("wrong-config:")
+        assert (each.code, each.severity) == (("wrong-config", "blocker") if is_wrong else ("not-compared", "warning"))
+    return [each.id for each in found]
 
 
 @pytest.mark.parametrize(
@@ -59,6 +64,28 @@ async def test_a_config_is_reported_if_it_keeps_differing_in_meaning_or_cannot_b
 async def test_a_broker_is_queried_until_it_has_matched_the_log_once(autojump_clock):
     check = ConfigCheck()
     assert [len(await ids_for(check, each)) for each in (STALE, STALE, RIGHT, None)] == [1, 1, 0, 0]
+
+
+async def test_a_broker_that_has_matched_is_compared_again_after_the_last_brokers_restart(autojump_clock):
+    check = ConfigCheck()
+    assert await ids_for(check, RIGHT) == []
+    assert await ids_for(check, STALE, has_zk_broker=False) == ["wrong-config:plain"]
+
+
+@pytest.mark.parametrize(
+    ("phases", "steps", "action"),
+    [
+        (FORWARD[:3], 9, Action.WAIT),
+        (FORWARD, 9, Action.WAIT),
+        (FORWARD, 10, Action.CHANGE),
+        (ROLLBACK, 9, Action.CHANGE),
+    ],
+)
+def test_a_wrong_config_after_the_last_broker_blocks_unless_finalizing_has_begun(phases, steps, action):
+    cluster = Cluster()
+    cluster.go(FORWARD, steps)
+    state = cluster.facts(hazards=[blocker(Code.WRONG_CONFIG, "orders", "differs", "repair it")])
+    assert next_step(state, phases).action is action
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -16,8 +16,12 @@ from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-def
 from pykraft.lab import jars
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
+from pykraft.lab.facts import read_tree
+from pykraft.lab.process import Process
+from pykraft.migration_tools.orchestrator.znodes import report_path
 from pykraft.testing.migration.real_nodes import RealNodes
 from tests.support import operating, waiting
+from tests.support.command import PYKRAFT
 
 TOPIC: Final = "orders"
 PARTITIONS: Final = 4
@@ -119,6 +123,18 @@ class Cluster:
         assert not below, f"fewer replicas in sync than needed: {below}"
         logs = [node.process.log for node in self.brokers if TOO_FEW_IN_SYNC in node.process.log.read_text()]
         assert not logs, f"producers were refused: {logs}"
+
+
+def start_agents(lab: Lab, plan: Path, zookeeper: str, node_ids: Sequence[int]) -> list[Process]:
+    """Switch a plan to agents, start an agent for each node, and wait for their reports."""
+    plan.write_text(f"agents = true\n{plan.read_text()}")
+    command = *PYKRAFT, "migration", "agent", str(plan), "--node"
+    agents = [Process(f"agent-{each}", [*command, str(each)], lab.folder) for each in node_ids]
+    for agent in agents:
+        lab.own(agent)
+        agent.start()
+    until(lambda: {*map(report_path, node_ids)} <= read_tree(zookeeper).keys(), "all agents report")
+    return agents
 
 
 def isrs(topics: dict[str, Any]) -> dict[str, list[int]]:

@@ -2,32 +2,20 @@
 
 from pykraft.cli.main import main
 from pykraft.lab.facts import read_tree
-from pykraft.lab.process import Process
 from pykraft.migration_tools.orchestrator.node_properties import Mode
-from pykraft.migration_tools.orchestrator.znodes import ROOT
 from pykraft.testing.migration.stages import Stages
 from tests.lab.helpers import require_whole
-from tests.support.command import PYKRAFT
 
-from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, orchestrated, until
+from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, orchestrated, start_agents
 
 NODES = (0, 1, FIRST_CONTROLLER)
-
-
-def start_agent(lab, plan, node_id):
-    command = [*PYKRAFT, "migration", "agent", str(plan), "--node", str(node_id)]
-    agent = Process(f"agent-{node_id}", command, lab.folder)
-    lab.own(agent)
-    return agent.start()
 
 
 def test_a_cluster_migrated_by_agents_works_without_zookeeper_after_finalizing(tmp_path):
     plan = tmp_path / "PLAN.toml"
     with orchestrated(tmp_path / "lab", plan, pykraft=True) as cluster:
         workload, zookeeper = cluster.start_clients(), cluster.zookeeper.address
-        plan.write_text(f"agents = true\n{plan.read_text()}")
-        agents = [start_agent(cluster.lab, plan, each) for each in NODES]
-        until(lambda: {f"{ROOT}/nodes/{each}" for each in NODES} <= read_tree(zookeeper).keys(), "all agents report")
+        agents = start_agents(cluster.lab, plan, zookeeper, NODES)
         assert main(["migration", "run", str(plan), "--until", "kraft-brokers", "--approve", "never"]) == 0
         assert cluster.nodes.restarts == {0: 2, 1: 2, FIRST_CONTROLLER: 1}
         for agent in agents:

@@ -1,0 +1,136 @@
+"""Tests `migration status` and `run` with simulated brokers, after the controller has trimmed its log."""
+
+from collections import Counter
+from functools import partial
+from unittest import mock
+
+import pytest
+import trio
+
+from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.findings import blocker
+from pykraft.migration_tools.orchestrator import agents, runner
+from pykraft.migration_tools.orchestrator.managed_node import CommandError
+from pykraft.migration_tools.orchestrator.migrate import migrate
+from pykraft.migration_tools.tasks import background_tasks
+from pykraft.server import snapshots
+from pykraft.testing.migration.stages import Stages
+from pykraft.testing.zookeeper_access import connected
+from tests.support.waiting import until
+from tests.testing.migration.dual_write import DEADLINE_S, SNAPSHOTS, dry_run_of
+
+pytestmark = pytest.mark.integration
+STRICT = "--max-lag", "0"
+ID = "not-compared:replayed-log"
+GOAL = "kraft-brokers"
+
+
+@pytest.fixture
+def m(migrated, monkeypatch):
+    """Return a migration whose controller keeps trimming its log, and has trimmed the recreation of a topic."""
+    monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 20)
+    m = migrated("dual-write", controller_settings=SNAPSHOTS | {"metadata.max.retention.bytes": 1})
+    m.controller.alter_configs({"retention.ms": 10_000}, topic="orders")
+    m.controller.delete_topic("orders")
+    m.controller.create_topic("orders", partitions=2, replication_factor=2)
+    wait_trimmed(m)
+    m._stages.nodes.restarts.clear()
+    return m
+
+
+def wait_trimmed(m):
+    offset, (directory,) = m.controller.read(lambda image: image.offset), m.controllers.log_dirs
+
+    def oldest_snapshot():
+        return min((int(each.name[:20]) for each in directory.glob("*/0*.checkpoint")), default=0)
+
+    first = until(oldest_snapshot, "there is a snapshot", deadline_s=DEADLINE_S)
+    until(lambda: oldest_snapshot() > max(first, offset + 1), "the log is trimmed", deadline_s=DEADLINE_S)
+
+
+def test_the_status_blocks_and_the_run_restarts_each_broker_once_more_although_the_trimming_goes_on(m, status):
+    found = status(m, *STRICT)
+    assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
+    assert status(m, *STRICT, "--accept", ID)["verdict"] == "on track"
+    planned, prompts = dry_run_of(m), []
+    assert "broker 1 and 2" in found[GOAL]["detail"]
+    assert all("__cluster_metadata-0" in text for text in (found[GOAL]["detail"], str(planned)))
+
+    async def approve(request):
+        prompts.append(request.text)
+        if len(prompts) == 2:
+            await trio.to_thread.run_sync(wait_trimmed, m)
+        return True
+
+    assert m._stages.run(GOAL, print, DEADLINE_S, approver=approve).reached
+    assert prompts == [f"{GOAL}: {each.description}" for each in planned.changes]
+    assert (["once more" in each for each in prompts], m._stages.nodes.restarts) == ([1, 0, 1, 0], {1: 2, 2: 2})
+
+
+@pytest.mark.parametrize("way_out", ["rollback", pytest.param("accept", marks=pytest.mark.nightly)])
+def test_a_restart_without_effect_is_repeated_once_and_holds_up_no_way_out(m, way_out):
+    nodes = m._stages.nodes
+    with mock.patch.object(runner, "NORMAL_RESTART_S", 0), mock.patch.object(nodes, "operate") as operate:
+        assert m._stages.run(GOAL, print, 1).outcome == "timed-out"
+    assert Counter(call.args[1] for call in operate.call_args_list if call.args[0] == "restart") == {1: 2}
+    goal, accept = ("back", []) if way_out == "rollback" else (GOAL, [ID])
+    assert (m._stages.run(goal, print, DEADLINE_S, accept).reached, nodes.restarts) == (True, {1: 1, 2: 1})
+
+
+def test_the_advance_of_a_test_makes_no_further_restart(m):
+    m.advance(GOAL, timeout_s=DEADLINE_S)
+    assert m._stages.nodes.restarts == {1: 1, 2: 1}
+
+
+def test_a_broker_left_down_with_its_kraft_file_starts_in_migration_mode_first(m):
+    nodes, modes = m._stages.nodes, []
+    nodes.on_restart = mock.Mock(side_effect=CommandError("restart", "restart 1", "failed"))
+    with pytest.raises(CommandError):
+        m._stages.run(GOAL, print, DEADLINE_S, [ID])
+    nodes.on_restart = lambda node_id: modes.append(f"{node_id} {nodes.mode(node_id).label}")
+    assert m._stages.run(GOAL, print, DEADLINE_S).reached
+    assert modes == ["1 migration", "1 KRaft", "2 migration", "2 KRaft"]
+
+
+@pytest.mark.parametrize("revision", [pytest.param(agents.REVISION, marks=pytest.mark.nightly), 1])
+def test_agents_make_the_further_restart_and_old_ones_are_named(m, monkeypatch, revision):
+    nodes, lines = m._stages.nodes, []
+    monkeypatch.setattr(agents, "REVISION", revision)
+    for module in agents, runner:
+        monkeypatch.setattr(module, "POLL_INTERVAL_S", 0.1)
+
+    def new_cluster():
+        connect = partial(connected, nodes.zookeeper)
+        return agents.AgentsCluster(nodes.plan, nodes.directory, connect, execute=nodes.execute)
+
+    async def run():
+        async with background_tasks() as nursery, new_cluster().opened() as cluster:
+            for node_id in cluster.nodes:
+                nursery.start_soon(agents.run_agent, own := new_cluster(), own.nodes[node_id], lines.append)
+            never = runner.ApprovalScope.NEVER
+            return await migrate(
+                cluster, GOAL, reporter=print, approver=runner.approve_all, scope=never, timeout_s=DEADLINE_S
+            )
+
+    assert (trio.run(run).reached, nodes.restarts) == (True, {1: 2, 2: 2}), lines
+    assert ("upgrade pykraft" in str(lines)) is (revision == 1)
+
+
+def test_a_wrong_config_on_the_last_broker_stops_the_run_before_that_broker_leads_again(migrated):
+    m, lines = migrated("dual-write"), []
+    m.broker(1).restart("kraft")
+
+    async def findings(*_):
+        return [blocker(Code.WRONG_CONFIG, "orders", "differs", "repair it")] if m.broker(2).mode == "kraft" else []
+
+    def report(line):
+        lines.append(line)
+        if "wrong-config:orders" in line:
+            raise InterruptedError
+
+    def adapt(cluster):
+        cluster.config_check = mock.Mock(findings=findings)
+
+    with pytest.raises(InterruptedError):
+        Stages(m._stages.nodes, poll_interval_s=0.1, adapt=adapt).run(GOAL, report, DEADLINE_S)
+    assert ("BLOCKER" in lines[-1], "leaderships back" in str(lines)) == (True, False)
