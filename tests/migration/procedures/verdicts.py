@@ -244,6 +244,8 @@ class _StatusChecker:
         if self._quorum.leader is None:
             return None
         words = ["--bootstrap-controller", ",".join(self._quorum.addresses), "--zookeeper", "zk", "--json", *options]
+        if self._deletes_segments:  # Constant trimming would bring this block back after each advised restart.
+            words += "--accept", "not-compared:replayed-log"
         with redirect_stdout(io.StringIO()) as printed:
             try:
                 code = await command._status(self._parser.parse_args(words))
