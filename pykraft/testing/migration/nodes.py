@@ -28,8 +28,11 @@ class NodeGroup(Protocol):
     def __iter__(self) -> Iterator[int]:
         """Yield the node ids."""
 
+    def wait_session_end(self, node_id: int) -> None:
+        """Wait until the session of a stopped node's last run has ended, if that session would hinder a start."""
+
     def start(self, node_id: int) -> None:
-        """Start a stopped node, without waiting for it."""
+        """Start a stopped node, without waiting for it or for any other node."""
 
     def wait_started(self, node_id: int, timeout_s: float) -> None:
         """Wait until a node has completed its start."""
@@ -116,23 +119,41 @@ class LocalNodes(ABC):
 
     def operate(self, action: str, node_id: int) -> bool:
         """Apply `restart`, `stop`, `check` or `format` to a node. Return False if `check` finds the node stopped."""
-        group = self.group(node_id)
         if action == "check":
-            return group.runs(node_id)
-        if action == "format":
-            group.format(node_id)
-            return True
-        group.stop(node_id)
-        self.on_restart(node_id)
+            return self.runs(node_id)
+        for step in self._steps_before_start(action, node_id):
+            step(node_id)
         if action == "restart":
-            group.start(node_id)
-            self.restarts[node_id] += 1
+            self._start(node_id)
         return True
 
     async def execute(self, command: str) -> int:
-        """Execute a command of the plan in a thread, and return its exit code."""
-        action, _, node_id = command.partition(" ")
-        return 0 if await trio.to_thread.run_sync(self.operate, action, int(node_id)) else 1
+        """Like `operate`, but for a command of the plan and in threads. Return the command's exit code.
+
+        A test's fault can block each step before the start, so a cancellation abandons that step and skips the others.
+        The start is never abandoned, because its node could otherwise outlive the teardown.
+        """
+        action, _, number = command.partition(" ")
+        node_id = int(number)
+        if action == "check":
+            return 0 if await trio.to_thread.run_sync(self.runs, node_id) else 1
+        for step in self._steps_before_start(action, node_id):
+            await trio.to_thread.run_sync(step, node_id, abandon_on_cancel=True)
+        if action == "restart":
+            await trio.to_thread.run_sync(self._start, node_id)
+        return 0
+
+    def _steps_before_start(self, action: str, node_id: int) -> list[Callable[[int], None]]:
+        group = self.group(node_id)
+        if action == "format":
+            return [group.format]
+        if action == "stop":
+            return [group.stop, self.on_restart]
+        return [group.stop, self.on_restart, group.wait_session_end]
+
+    def _start(self, node_id: int) -> None:
+        self.group(node_id).start(node_id)
+        self.restarts[node_id] += 1
 
 
 def read_config(path: Path) -> KafkaConfig:

@@ -15,6 +15,7 @@ class Ports:
     def __init__(self) -> None:
         self._ports: defaultdict[int, dict[str, int]] = defaultdict(dict)
         self._held: dict[int, HeldPort] = {}
+        self._is_closed = False
         self._lock = threading.Lock()
 
     def of(self, node_id: int, listener: str) -> int:
@@ -36,11 +37,12 @@ class Ports:
                 self._held.pop(port).close()
 
     def close(self) -> None:
-        """Free all ports."""
+        """Free all ports for good, even if an abandoned stop of a node ends later."""
+        self._is_closed = True
         for node_id in list(self._ports):
             self.release(node_id)
 
     def _bind(self, port: int) -> None:
         with self._lock:
-            if port not in self._held:
+            if port not in self._held and not self._is_closed:
                 self._held[port] = HeldPort(HOST, port)

@@ -55,15 +55,23 @@ class Processes(dict[int, Node]):
     def cluster_id(self) -> str:
         return str(self._read(paths.CLUSTER_ID)[paths.CLUSTER_ID].json()["id"])
 
+    def wait_session_end(self, node_id: int) -> None:
+        """Wait until a broker's old registration znode has expired, since it would make the next start fail.
+
+        A broker leaves that znode behind if it is killed, or stopped while it starts.
+        """
+        if self._is_zookeeper_broker(node_id):
+            path = paths.broker_id(node_id)
+            with suppress(LabError):  # The broker reports an unreachable ZooKeeper.
+                poll(lambda: path not in self._read(path), SESSION_END_TIMEOUT_S, interval_s=SESSION_END_INTERVAL_S)
+
     def start(self, node_id: int) -> None:
         node = self[node_id]
-        config = read_config(node.folder / FILE_NAME)
         if isinstance(node, PykraftNode):
             self._first_event[node_id] = len(node.process.events)
-        elif "controller" not in config.process_roles and mode_of(config) is not Mode.KRAFT:
-            if self._repairs:  # Brokers older than 3.7.1 would keep the log of a rolled-back attempt.
-                shutil.rmtree(node.folder / "data" / METADATA_DIRECTORY, ignore_errors=True)
-            self._wait_session_end(node_id)
+        elif self._repairs and self._is_zookeeper_broker(node_id):
+            # Brokers older than 3.7.1 would keep the log of a rolled-back attempt.
+            shutil.rmtree(node.folder / "data" / METADATA_DIRECTORY, ignore_errors=True)
         self._ports.release(node_id)
         node.process.start()
 
@@ -98,14 +106,9 @@ class Processes(dict[int, Node]):
         else:
             self._lab.format(node, self.cluster_id, self._release, version=self._versions[node_id])
 
-    def _wait_session_end(self, node_id: int) -> None:
-        """Wait until the broker's old registration znode has expired, since it would make the next start fail.
-
-        A broker leaves that znode behind if it is killed, or stopped while it starts.
-        """
-        path = paths.broker_id(node_id)
-        with suppress(LabError):  # The broker reports an unreachable ZooKeeper.
-            poll(lambda: path not in self._read(path), SESSION_END_TIMEOUT_S, interval_s=SESSION_END_INTERVAL_S)
+    def _is_zookeeper_broker(self, node_id: int) -> bool:
+        config = read_config(self[node_id].folder / FILE_NAME)
+        return "controller" not in config.process_roles and mode_of(config) is not Mode.KRAFT
 
     def _read(self, path: str) -> dict[str, Znode]:
         security = self._lab.security

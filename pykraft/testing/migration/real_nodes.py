@@ -169,6 +169,7 @@ class RealNodes(LocalNodes):
             for directory in map(Path, self.config(node_id).log_directories):
                 directory.mkdir()
                 write_meta_properties(directory, MetaProperties(cluster_id, node_id, version=0))
+            self.brokers.wait_session_end(node_id)
             self.brokers.start(node_id)
 
     def _as_pykraft(self, node: Node, arguments: list[str]) -> Node:

@@ -84,6 +84,14 @@ class SimulatedBrokers:
         self._brokers.pop(node_id, None)
         self._options[node_id] = {**self._options[node_id], **options}
 
+    def wait_session_end(self, node_id: int) -> None:
+        """Fence a killed broker, which would otherwise have to wait for the session timeout at its next start."""
+        if mode_of(read_config(self._paths[node_id])) is Mode.ZOOKEEPER:
+            return
+        leader = self._leader()
+        if leader is not None and leader.read(partial(_is_unfenced, node_id)):
+            leader.fence(node_id)
+
     def start(self, node_id: int) -> None:
         self._stopped.discard(node_id)
         mode = mode_of(config := read_config(self._paths[node_id]))
@@ -99,9 +107,6 @@ class SimulatedBrokers:
         self._control()
         if broker is None:
             return
-        leader = self._leader()
-        if leader is not None and leader.read(partial(_is_unfenced, node_id)):
-            leader.fence(node_id)  # The broker was killed: its successor would wait for the session timeout.
         if node_id in self._brokers:
             broker.start()
             return

@@ -167,7 +167,19 @@ class Stages:
         cluster.check_files()
 
         async def run() -> T:
-            async with cluster.opened():
-                return await use(cluster)
+            async with background_tasks() as nursery:
+                nursery.start_soon(_abort_restarts_when_cancelled, cluster)
+                async with cluster.opened():
+                    return await use(cluster)
 
         return run_blocking(run)
+
+
+async def _abort_restarts_when_cancelled(cluster: PlannedCluster) -> None:
+    """Let Ctrl-C or a test's timeout end a running restart, which the orchestrator would finish on a real cluster."""
+    try:
+        await trio.sleep_forever()
+    finally:
+        for node in cluster.nodes.values():
+            if node.changing is not None:
+                node.changing.shield = False

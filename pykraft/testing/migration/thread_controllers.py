@@ -93,6 +93,9 @@ class ThreadControllers:
         thread = group_of(self.handle).serving()
         return self.handle.controllers[thread.config.node_id] if thread is not None and thread.is_active else None
 
+    def wait_session_end(self, node_id: int) -> None:
+        """Do nothing: no session hinders a controller's start."""
+
     def start(self, node_id: int) -> None:
         """Start a controller in the mode that its server.properties configures, without waiting until it is ready.
 
