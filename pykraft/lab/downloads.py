@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.user_paths import user_path
 from pykraft.lab.errors import LabError
 
 VARIABLE: Final = "PYKRAFT_KAFKA_HOME"
@@ -44,7 +45,7 @@ def downloads() -> dict[str, Path]:
     """
     found: dict[str, Path] = {}
     for entry in filter(None, os.environ.get(VARIABLE, "").split(os.pathsep)):
-        home = Path(os.path.expanduser(entry)).absolute()
+        home = user_path(entry)
         found.setdefault(_version(home), home / "libs")
     return found
 

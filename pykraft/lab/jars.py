@@ -20,6 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from pykraft.common import real_time
+from pykraft.common.user_paths import user_path
 from pykraft.lab import downloads, programs
 from pykraft.lab.errors import LabError
 from pykraft.protocol.api import releases
@@ -66,7 +67,7 @@ def cache_folder() -> Path:
     """Return the directory that holds the jars of all releases."""
     named = os.environ.get("PYKRAFT_JARS")
     if named:
-        return Path(os.path.expanduser(named)).absolute()  # Maven and the nodes run in other directories.
+        return user_path(named)
     checkout = Path(__file__).resolve().parents[2]
     if (checkout / "pyproject.toml").exists():
         return checkout / ".jars"
@@ -104,7 +105,7 @@ def _is_complete(home: Path) -> bool:
 
 def _download_problem(libs: Path) -> str | None:
     """Return why the jars in a directory are unusable, or None. Maven 3 only warns of a wrong checksum."""
-    found = sorted(libs.glob("*.jar"))
+    found = sorted(libs.glob("[!.]*.jar"))  # An archive from macOS can leave hidden files such as ._kafka.jar.
     if not found:
         return "Maven has fetched no jars"
     if damaged := [jar.name for jar in found if not zipfile.is_zipfile(jar)]:

@@ -148,3 +148,9 @@ def test_a_release_that_was_wrongly_marked_as_complete_is_fetched_again(tmp_path
 def test_the_projects_tests_fetch_a_release_when_they_first_start_its_jvm(tmp_path, repository):
     with jars_on_demand():
         assert f"{tmp_path}/jars/3.5.2/libs/*" in jvm_command("3.5.2", tmp_path, "Main", [])
+
+
+def test_a_hidden_file_beside_the_jars_does_not_count_as_a_damaged_download(tmp_path):
+    fake_release(home := tmp_path / "jars/3.9.1")
+    (home / "libs/._kafka.jar").write_text("attributes from macOS")
+    assert jars.ensure("3.9.1") == f"{home}/libs/*"

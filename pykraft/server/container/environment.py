@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.user_paths import user_path
 from pykraft.common.wording import some
 from pykraft.config.properties import Properties
 from pykraft.server.container import apache, bitnami
@@ -25,7 +25,7 @@ NAMES_SHOWN_MAX: Final = 20
 
 def container_root(environment: Mapping[str, str]) -> Path | None:
     """Return the container's root directory from PYKRAFT_CONTAINER_ROOT, or None if that is unset or empty."""
-    return Path(os.path.expanduser(environment[ROOT])).absolute() if environment.get(ROOT) else None
+    return user_path(environment[ROOT]) if environment.get(ROOT) else None
 
 
 def read_environment(environment: Mapping[str, str], file: Mapping[str, str] | None = None) -> ImageSettings:
