@@ -82,8 +82,10 @@ def pytest_configure(config: pytest.Config) -> None:
     for name, options in MARKS.items():
         config.addinivalue_line("markers", f"{name}(**options): options for the fixture {name}: {options}")
     if jar_cache := os.environ.get("PYKRAFT_JARS"):  # Tests often change the working directory.
+        from pykraft.common.user_paths import user_path
+
         environment = pytest.MonkeyPatch()
-        environment.setenv("PYKRAFT_JARS", str(Path(os.path.expanduser(jar_cache)).absolute()))
+        environment.setenv("PYKRAFT_JARS", str(user_path(jar_cache)))
         config.add_cleanup(environment.undo)
 
 
@@ -446,10 +448,12 @@ def _loaded() -> ModuleType | None:
     return watching
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_setup() -> None:
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_setup() -> Iterator[None]:
+    """Record what predates the test. This hook is a wrapper, so that it also runs if another hook skips the test."""
     if watching := _loaded():
         watching.begin_set_up()
+    yield
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -527,6 +531,13 @@ def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest
         elif isinstance(error, KeyboardInterrupt):
             watching.excuse_unfired_rules(with_shared=True)
             node.session.shouldstop = "KeyboardInterrupt"
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Excuse the rules that had not fired before a skip, for which pytest does not call the hook above."""
+    is_subtest = hasattr(report, "context")  # The test goes on after a skipped subtest.
+    if report.skipped and not is_subtest and not hasattr(report, "wasxfail") and (watching := _loaded()):
+        watching.excuse_unfired_rules(with_shared=False)
 
 
 @pytest.hookimpl(hookwrapper=True)

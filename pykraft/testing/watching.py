@@ -112,7 +112,7 @@ def remove_rules_of_test() -> None:
 
 
 def excuse_unfired_rules(*, with_shared: bool) -> None:
-    """Make the fault rules of an interrupted test optional, and with `with_shared` those of shared fixtures too."""
+    """Make the fault rules of an interrupted or skipped test optional, and with `with_shared` all other rules too."""
     for rule in _all_rules() if with_shared else _all_rules() - _shared_rules:
         rule.optional = True
 

@@ -284,3 +284,71 @@ def test_elsewhere(tmp_path, monkeypatch, pytestconfig):
 """,
     )
     assert "= 1 passed in " in printed
+
+
+@pytest.mark.integration
+def test_a_skip_excuses_only_the_unfired_rules_of_the_skipped_test(tmp_path):
+    printed = run(
+        tmp_path,
+        """
+import pytest
+
+@pytest.fixture(scope="module")
+def shared(kraft_controller_factory):
+    c = kraft_controller_factory()
+    c.on("DeleteTopics", drop=True)
+    return c
+
+def test_without_java(shared, kraft_controller, kafka_cluster_factory):
+    shared.on("CreateAcls", drop=True)
+    kraft_controller.on("BrokerRegistration", drop=True)
+    kafka_cluster_factory(controller=kraft_controller)
+
+def test_with_an_unfired_rule(shared):
+    shared.on("CreateTopics", drop=True)
+
+def test_that_ends_the_shared_controller():
+    pass
+""",
+        path=str(tmp_path),
+    )
+    assert "= 2 passed, 1 skipped, 2 errors in " in printed
+    assert "ERROR test_it.py::test_without_java" not in printed
+
+
+@pytest.mark.integration
+def test_a_lasting_rule_of_a_function_scoped_fixture_stays_if_no_set_up_of_its_test_has_failed(tmp_path):
+    printed = run(
+        tmp_path,
+        """
+import pytest
+
+@pytest.fixture(scope="module")
+def c(kraft_controller_factory):
+    return kraft_controller_factory()
+
+@pytest.fixture
+def missing_client():
+    pytest.skip("the client is not installed")
+
+@pytest.fixture
+def lasting_rule(c):
+    c.on("DeleteTopics", drop=True)
+
+def test_skipped_by_a_fixture(c, missing_client):
+    pass
+
+def test_that_adds_the_rule(lasting_rule):
+    pass
+
+@pytest.mark.skip
+def test_skipped_by_a_mark():
+    pass
+
+def test_last(c):
+    [rule] = c.rules
+    assert not rule.optional
+    rule.remove()
+""",
+    )
+    assert "= 2 passed, 2 skipped in " in printed
