@@ -180,10 +180,11 @@ class TopicWrites:
     def _may_have_ended_in_backoff(self, send: Send) -> bool:
         """Return whether a restart may have ended a producer before its retry, while another instance went on writing.
 
-        Producers without idempotence share one id, so any write of theirs counts as the same producer's.
+        Producers without idempotence share one id, and can send later records before a retry. So a write
+        during the backoff does not show that such a producer has given up.
         """
         failed = send.attempt
-        has_written_again = self._last_write_s[failed.sequence.producer_id] > failed.ended_s
+        has_written_again = failed.is_idempotent and self._last_write_s[failed.sequence.producer_id] > failed.ended_s
         others_went_on_s = self._success_s.get((send.writes, failed.incarnation), 0) - failed.ended_s
         return failed.incarnation < self._restarts and not has_written_again and others_went_on_s < BACKOFF_S_MAX
 

@@ -164,6 +164,17 @@ def test_another_instances_write_does_not_show_that_a_killed_producer_had_given_
     assert [check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned"] == [result]
 
 
+@pytest.mark.parametrize(("after_s", "result"), [(0.1, "not_checked"), (5, "failed")])
+def test_a_producer_without_idempotence_is_not_blamed_if_a_kill_may_have_cut_its_backoff(s, after_s, result):
+    s.write(6)
+    s.write(7, error="NOT_ENOUGH_REPLICAS")
+    s.now_s += after_s
+    s.write(8)
+    s.recorder.on_restart()
+    s.write(*all_but(6, 7, 8))
+    assert [check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned"] == [result]
+
+
 @pytest.mark.parametrize("has_heartbeats", [False, True])
 def test_the_abandoned_write_check_excuses_a_pause_if_output_is_complete_and_nothing_else_is_sent(s, has_heartbeats):
     if has_heartbeats:
