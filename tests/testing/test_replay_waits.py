@@ -145,3 +145,17 @@ def test_advancing_to_a_partition_that_the_topic_never_has_fails_and_releases_no
         assert r.read(lambda image: "orders" not in image.topics_by_name)
         r.advance(topic="orders", partition=7)
         assert r.read(lambda image: "orders" in image.topics_by_name)
+
+
+def test_advancing_to_a_config_of_a_broker_that_is_not_in_the_log_stops_at_the_cluster_wide_config(tmp_path):
+    directory = shutil.copytree(INCIDENT, tmp_path / "log")
+    image = open_log(directory).image()
+    with max(directory.rglob("*.log")).open("ab") as file:
+        for offset, key in enumerate(["log.cleaner.threads", "num.io.threads"], image.offset + 1):
+            value = encode_record(ConfigRecord(4, "", key, "4"), 0)
+            file.write(encode_batch([value], leader_epoch=image.epoch, base_offset=offset, timestamp_ms=0))
+    with replay(directory) as r:
+        with pytest.raises(SubjectError, match="no broker 99"):
+            r.advance(broker=99)
+        r.advance(broker=99, config="log.cleaner.threads")
+        assert r.offset == image.offset + 1

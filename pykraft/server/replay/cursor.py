@@ -180,8 +180,11 @@ def _require_subjects(selection: Selection, changes: Iterator[Change]) -> None:
     """Read a history until a change shows that the selected partition and broker exist.
 
     A change of a whole topic, or of all brokers, matches any number. If the partition or broker never exists, the
-    history raises SubjectError at its end.
+    history raises SubjectError at its end. The broker need not exist if a config is selected, because a cluster-wide
+    config also applies to a broker that only reads the replay.
     """
+    if selection.config is not None and selection.partition is None:
+        return
     for change in changes:
         if change.partition is not None or (selection.partition is None and selection.broker in (None, change.broker)):
             return
