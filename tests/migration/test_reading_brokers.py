@@ -8,7 +8,7 @@ import trio.testing
 
 from pykraft.migration import merged_changes
 from tests.migration.readers.story import Story
-from tests.support.profile import seeds
+from tests.support.profile import chosen, seeds
 
 pytestmark = pytest.mark.integration
 
@@ -33,5 +33,6 @@ def findings(seed, monkeypatch):
     "the operator deletes a spelling",
 )
 def test_a_broker_ends_up_consistent_with_the_metadata_log_even_if_it_reads_znodes_during_writes(monkeypatch):
-    found = {seed: lines[:3] for seed in seeds(30, nightly=300) if (lines := findings(seed, monkeypatch))}
+    all_seeds = *seeds(30, nightly=300), *chosen(nightly=range(30, 60))
+    found = {seed: lines[:3] for seed in all_seeds if (lines := findings(seed, monkeypatch))}
     assert not found, "\n".join(f"seed {seed}: {line}" for seed, lines in found.items() for line in lines)

@@ -9,7 +9,7 @@ from tests.migration.procedures.hidden_faults import HIDDEN_FAULTS
 from tests.migration.procedures.mistakes import FORGET, MIGRATE, RELEASE, START, STOP, short_story
 from tests.migration.procedures.risky_changes import RISKY_CHANGES
 from tests.migration.procedures.verdicts import judge
-from tests.support.profile import seeds
+from tests.support.profile import fixed_nightly_seeds, seeds
 
 pytestmark = pytest.mark.integration
 
@@ -61,14 +61,14 @@ def test_metadata_that_kafka_cannot_mirror_does_not_block_and_warns_only_with_ka
     assert [code in seen for code in ONLY_WARNINGS.values()] == [like_kafka] * 3
 
 
-@pytest.mark.parametrize("seed", seeds(2, nightly=100))
+@pytest.mark.parametrize("seed", [*seeds(2, nightly=100), *fixed_nightly_seeds(range(2, 4))])
 def test_the_printed_advice_leads_to_on_track_after_several_risky_changes_together(seed):
     changes = Random(seed).sample(list(RISKY_CHANGES), 6)
     story = short_story(MIGRATE) | {"like_kafka": True, "seed": seed, "risky_changes": changes}
     assert "risky and blocked" in judge(story)
 
 
-@pytest.mark.parametrize("seed", seeds(10, nightly=200))
+@pytest.mark.parametrize("seed", [*seeds(10, nightly=200), *fixed_nightly_seeds(range(10, 22))])
 def test_migration_status_matches_the_cluster_after_each_step_of_a_random_migration(seed):
     story, rng = draw_misleading_story(seed), Random(f"hidden faults {seed}")
     story["hidden_faults"] = rng.sample(list(HIDDEN_FAULTS), 3)

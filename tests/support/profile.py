@@ -6,6 +6,8 @@ variables.
 
 import os
 
+import pytest
+
 NIGHTLY = os.environ.get("PYKRAFT_PROFILE") == "nightly"
 FIRST_SEED = int(os.environ.get("PYKRAFT_SEED", "0")) if NIGHTLY else 0
 
@@ -26,3 +28,8 @@ def seeds(always, *, nightly):
     Name the test's parameter `seed`, so that its id is the same in every nightly run.
     """
     return range(FIRST_SEED, FIRST_SEED + (nightly if NIGHTLY else always))
+
+
+def fixed_nightly_seeds(numbers):
+    """Return pytest parameters for seeds that CI has no time for, and that are the same in every nightly run."""
+    return chosen(nightly=[pytest.param(seed, id=f"fixed-{seed}") for seed in numbers])
