@@ -1,6 +1,5 @@
 """SIGTERM to `tools/test` ends every process that it has started."""
 
-import shutil
 import subprocess
 import sys
 
@@ -9,18 +8,21 @@ import pytest
 from tools.release_history.commits import ROOT
 
 PYTHON = f"""#!{sys.executable}
-import subprocess, sys
+import os, subprocess, sys
 if "tests.support.workers" in sys.argv:
     print(1, 1, 1)
+elif "tests.support.leftovers" in sys.argv:
+    os.chdir({str(ROOT)!r})
+    os.execv(sys.executable, [sys.executable, *sys.argv[1:]])
 else:
+    subprocess.run("sleep 100 &", shell=True)
     with subprocess.Popen(["sleep", "100"], start_new_session=True):
         print("started", flush=True)
 """
-"""Stands in for a test run that starts a JVM."""
+"""Stands in for a test run that starts a JVM, and an application whose parent has exited."""
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(not shutil.which("ps"), reason="needs ps")
 @pytest.mark.parametrize("tier", ["kafka", "upgrade"])
 def test_sigterm_also_ends_a_grandchild_in_a_session_of_its_own(tmp_path, tier):
     scripts = {"tools/test": (ROOT / "tools/test").read_text(), "tools/setup": "", ".venv/bin/python": PYTHON}
