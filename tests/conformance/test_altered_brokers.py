@@ -5,6 +5,7 @@ These defects differ from the mutants that the cases themselves declare.
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -23,21 +24,29 @@ ALTERED: Final[dict[str, Mutant]] = {
 }
 """Broker defects, by the id of the case that must detect each."""
 ALSO_AFFECTED: Final = {
-    "B-HB-05": ["B-REG-09"],  # This case checks the epoch of heartbeats too.
-    "B-ISR-01": ["B-APP-02"],  # This case elects a follower that the broker must have added to the ISR.
+    # These cases check the epoch of heartbeats too.
+    "B-HB-05": {"B-REG-09": "brokerEpoch", "B-LDR-01": "brokerEpoch"},
+    # This case elects a follower that the broker must have added to the ISR.
+    "B-ISR-01": {"B-APP-02": "PREFERRED_LEADER_NOT_AVAILABLE"},
 }
-RESPONSE_TIMEOUT_S: Final = 2.0
-"""B-FLT-01 and B-FWD-03 make the broker retry a forwarded request six times, and its backoffs alone take 0.51 s."""
+"""For each defect, the cases of other groups that may notice it, and the symptom that each must then name."""
+TIMEOUT_S: Final = 5.0
+"""How long the suite waits for a response, and how long the broker retries a forwarded request.
+
+B-FLT-01 and B-FWD-03 make the broker forward one request seven times, each on a new connection. The backoffs take
+0.51 s, and on a busy machine the connections take over a second. Neither side may give up before that.
+"""
 QUIET_PERIOD_S: Final = 0.1
 
-pytestmark = pytest.mark.nightly  # takes a minute
+pytestmark = pytest.mark.nightly  # takes a minute for each defect
 
 
 @pytest.mark.parametrize("case", ALTERED)
 def test_the_broker_suite_detects_a_defect_injected_into_the_brokers_requests(tmp_path: Path, case: str) -> None:
-    results = trio.run(run_cases, tmp_path, "B-*", ALTERED[case], RESPONSE_TIMEOUT_S, QUIET_PERIOD_S).results
-    failed = {each.id: outcome(each) for each in results if each.verdict is not Verdict.PASS}
+    run = partial(run_cases, tmp_path, "B-*", ALTERED[case], TIMEOUT_S, QUIET_PERIOD_S, forwarding_timeout_s=TIMEOUT_S)
+    failed = {each.id: outcome(each) for each in trio.run(run).results if each.verdict is not Verdict.PASS}
     assert case in failed
-    # A wrong epoch may also fail the controller failover cases (B-LDR).
-    related = case.rpartition("-")[0], "B-LDR", *ALSO_AFFECTED.get(case, ())
-    assert not [f"{id_}: {text}" for id_, text in failed.items() if not id_.startswith(related)]
+    explained = [id_ for id_, symptom in ALSO_AFFECTED.get(case, {}).items() if symptom in failed.get(id_, "")]
+    related = case.rpartition("-")[0], *explained
+    unrelated = [f"{id_}: {text}" for id_, text in failed.items() if not id_.startswith(related)]
+    assert not unrelated, "\n".join(unrelated)
