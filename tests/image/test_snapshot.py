@@ -315,3 +315,11 @@ def test_a_closed_snapshot_cursor_frees_its_image_without_a_garbage_collection()
     cursor.close()
     del image, cursor
     assert alive() is None
+
+
+@pytest.mark.parametrize("field", ["eligible_leader_replicas", "last_known_elr"])
+def test_eligible_leader_replicas_cannot_be_snapshotted_at_a_metadata_version_without_them(field):
+    records = [level(MetadataVersion.IBP_3_7_IV2), TopicRecord(name="t0", topic_id=topic_id(0)), partition(0, 0)]
+    change = PartitionChangeRecord(partition_id=0, topic_id=topic_id(0), **{field: [2]})
+    with pytest.raises(UnwritableMetadataError, match="eligible leader replicas of topic t0"):
+        list(snapshot_records(image_of([*records, change])))

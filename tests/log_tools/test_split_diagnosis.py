@@ -67,3 +67,11 @@ def described(epoch, *fetched_ms):
 )
 def test_a_leader_counts_in_a_split_only_while_a_majority_fetches_in_its_epoch(after, expected):
     assert has_kept_majority(described(4, 5, 5, 5, 5, 5), after) is expected
+
+
+@pytest.mark.integration
+def test_a_diagnosis_of_the_past_does_not_compare_todays_controllers(capsys):
+    with controller() as one, controller() as two:
+        until = min(each.read(lambda image: image.offset) for each in (one, two))
+        addresses = f"{one.address},{two.address}"
+        assert objects(capsys, "diagnose", "--bootstrap-controller", addresses, "--until", str(until), code=0) == []

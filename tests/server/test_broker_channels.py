@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.propagator import Propagator, RequestType
@@ -403,3 +404,36 @@ async def test_a_large_change_is_sent_in_parts_but_a_new_topic_is_not_split(monk
             3,
             2,
         ]
+
+
+@pytest.mark.parametrize(
+    ("event", "gets_kept_requests"), [("none", True), ("new leadership", False), ("too many changes", False)]
+)
+async def test_a_returning_broker_gets_the_requests_up_to_its_fencing_only_if_they_are_not_superseded(
+    monkeypatch, event, gets_kept_requests
+):
+    async with running() as cluster:
+        channels, received = cluster.channels, cluster.broker.received
+        channels.publish_full(cluster.image, 6)
+        await cluster.broker.wait_for(lambda: len(received) == 2)
+        await wait_all_tasks_blocked(0.05)
+        cluster.publish(
+            PartitionChangeRecord(partition_id=0, topic_id=TOPIC, leader=-1),
+            BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=10, fenced=1),
+        )
+        await wait_all_tasks_blocked()
+        if event == "new leadership":
+            channels.publish_full(cluster.image, 7)
+        elif event == "too many changes":
+            with monkeypatch.context() as patch:
+                patch.setattr(broker_channels, "UNSENT_PARTS_MAX", -1)
+                cluster.publish(PartitionChangeRecord(partition_id=0, topic_id=TOPIC, isr=[1]))
+        channels.pause_from(cluster.image.offset + 1)
+        cluster.publish(BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=10, fenced=-1))
+        if gets_kept_requests:
+            await cluster.broker.wait_for(lambda: len(received) > 2)
+        await wait_all_tasks_blocked(0.05)
+        channels.pause_from(None)
+        await cluster.broker.wait_for(lambda: len(received) > 2)
+        _, first = received[2]
+        assert (first.type != RequestType.FULL) == gets_kept_requests

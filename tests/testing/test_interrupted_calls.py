@@ -169,7 +169,7 @@ def test_an_interrupt_ends_each_wait_of_a_cluster():
             interrupt(lambda: c.delete_topic("orders"))
         interrupt(lambda: c.run_schedule("leader-changes"))
         with held_registration(c) as is_blocked:
-            interrupt(c.restart, is_blocked)
+            interrupt(c.broker(1).restart, is_blocked)
 
 
 def test_an_interrupt_ends_each_wait_of_a_replay_for_its_reader():
