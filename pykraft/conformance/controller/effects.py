@@ -18,6 +18,7 @@ from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.fence_broker_record import FenceBrokerRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.unfence_broker_record import UnfenceBrokerRecord
@@ -83,7 +84,7 @@ class Effects:
         A fenced broker that still leads a partition is reported too. The result is None if the log's snapshot has one
         of the changes. `has_read_log` says whether the failed case itself has read the log.
         """
-        recorded = {effect_of(record.message) for record in log.records}
+        recorded = _recorded_effects(log)
         # A snapshot has only the outcome of the changes before it.
         last_in_snapshot = -1 if log.snapshot is None else log.snapshot.end_offset - 1
         if any(
@@ -95,6 +96,24 @@ class Effects:
                 return effect[0]
         fenced = {key for cause, key in self._acknowledged if cause == NOT_FENCED}
         return STILL_LEADS if fenced & _fenced_leaders(log.image) else None
+
+
+def _recorded_effects(log: MetadataLog) -> set[Effect | None]:
+    """Return the changes that the log has, in records of their own or as part of a whole registration or partition."""
+    recorded: set[Effect | None] = set()
+    registered: set[tuple[int, int]] = set()
+    for record in log.records:
+        recorded.add(effect_of(record.message))
+        match record.message:
+            case RegisterBrokerRecord(broker_id=broker_id, broker_epoch=epoch, fenced=is_fenced):
+                if not is_fenced:
+                    recorded.add((NOT_UNFENCED, broker_id))
+                elif (broker_id, epoch) in registered and (NOT_UNFENCED, broker_id) in recorded:
+                    recorded.add((NOT_FENCED, broker_id))
+                registered.add((broker_id, epoch))
+            case PartitionRecord(topic_id=topic_id, partition_epoch=epoch) if epoch > 0:
+                recorded.add((NO_ISR_CHANGE, topic_id))
+    return recorded
 
 
 def effect_of(record: Message) -> Effect | None:

@@ -33,6 +33,7 @@ from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
 from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 
 LOG: Final = Need(ApiKey.FETCH, 13)
@@ -173,6 +174,10 @@ class MetadataLog:
             self.image.apply(record.message, record.offset, record.epoch)
         except ReplayError as error:  # A broker logs the fault and goes on (MetadataBatchLoader.handleBatch).
             self._note(Irregularity.REPLAY, str(error))
+            message = record.message
+            if isinstance(message, UnregisterBrokerRecord) and (broker := self.image.brokers.get(message.broker_id)):
+                # A broker removes the registration without comparing the epochs (ClusterDelta.replay).
+                self.image.apply(UnregisterBrokerRecord(broker.id, broker.epoch), record.offset, record.epoch)
         self.records.append(record)
 
     def _note(self, kind: Irregularity, actual: str) -> None:
