@@ -9,14 +9,17 @@ from msgspec.structs import replace
 
 import pykraft.testing
 from pykraft.cli import main
+from pykraft.conformance.controller import metadata_log
 from pykraft.conformance.controller.histories import receiver
 from pykraft.conformance.report import Verdict
 from pykraft.controller import alter_configs, partition_change
 from pykraft.controller.releases import Release
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
-from tests.conformance.controller_runs import RELEASE, listing
-from tests.conformance.history_runs import assert_no_failure, failed_ids, history_results, only_histories
+from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
+from pykraft.server.handlers import create_acls
+from tests.conformance.controller_runs import CASES, RELEASE, listing, run_case
+from tests.conformance.history_runs import AUTHORIZER, assert_no_failure, failed_ids, history_results, only_histories
 
 pytestmark = pytest.mark.integration
 
@@ -52,6 +55,29 @@ def test_a_failure_shows_its_step_and_has_a_command_that_repeats_it(controller, 
 def test_a_broker_config_that_is_not_written_again_fails_only_the_cases_about_broker_configs(controller, monkeypatch):
     monkeypatch.setattr(alter_configs, "_is_written", lambda resource, before, after: before != after)
     assert failed_ids(history_results(controller, "configs")) == {"C-GEN-322", "C-GEN-342"}
+
+
+def test_an_acl_that_is_stored_twice_because_one_request_names_it_twice_fails(monkeypatch):
+    def create(ctx, request, create=create_acls.create_acls):
+        result = create(ctx, request)
+        alone = [create(ctx, replace(request, creations=[each])) for each in request.creations]
+        result.records[:] = [record for each in alone for record in each.records]
+        return result
+
+    monkeypatch.setattr(create_acls, "create_acls", create)
+    with pykraft.testing.controller(release=str(RELEASE), **AUTHORIZER) as c:
+        assert failed_ids(history_results(c, "access")) == {"C-GEN-352"}
+
+
+def test_an_unregistration_with_a_wrong_epoch_fails_only_the_case_about_the_log(controller, monkeypatch):
+    def decoded(value, decoded=metadata_log._decoded):
+        record, version = decoded(value)
+        return replace(record, broker_epoch=0) if isinstance(record, UnregisterBrokerRecord) else record, version
+
+    monkeypatch.setattr(metadata_log, "_decoded", decoded)
+    assert_no_failure(history_results(controller, "decommissioning"))
+    (case,) = (each for each in CASES if each.id == "C-LOG-10")
+    assert run_case([controller], RELEASE, case).verdict is Verdict.FAIL
 
 
 def test_ending_reassignments_as_another_release_does_fails_only_the_comparison_with_kafka(controller):

@@ -272,7 +272,31 @@ async def fenced_broker_again(controller: Controller) -> None:
     mutant=ANOTHER_EPOCH,
 )
 async def replaces_inactive_incarnation(controller: Controller) -> None:
-    broker = await controller.fenced_broker()
+    await _expect_replaceable(controller, await controller.fenced_broker())
+    if controller.is_varied:
+        for broker in await _brokers_with_earlier_heartbeats(controller):
+            await _expect_replaceable(controller, broker)
+
+
+async def _brokers_with_earlier_heartbeats(controller: Controller) -> list[Broker]:
+    """Return registered brokers that have sent heartbeats only in an earlier incarnation."""
+    brokers = []
+    with if_possible("a broker id with an earlier session"):
+        restarted, removed = await controller.live_brokers(2)
+        await restarted.fence()
+        await restarted.restart_if_accepted()
+        if restarted.previous_epoch >= 0:
+            brokers.append(restarted)
+        await removed.fence()
+        await unregister(controller, removed)
+        await removed.restart_if_accepted()
+        if removed.previous_epoch >= 0:
+            brokers.append(removed)
+    return brokers
+
+
+async def _expect_replaceable(controller: Controller, broker: Broker) -> None:
+    """Register two further incarnations of a broker, the second on another host. Raises FailedError."""
     elsewhere = {
         "listeners": [Listener("PLAINTEXT", "localhost", UNUSED_PORT)],
         "log_dirs": [random_uuid(controller.random)],

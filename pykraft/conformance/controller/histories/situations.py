@@ -78,6 +78,11 @@ def _has_inactive_replica(step: Step, _: Sequence[Entry]) -> bool:
     return any(not step.before.is_active(replica) for each in created for replica in each.replicas)
 
 
+def _repeats_new_subject(step: Step, entries: Sequence[Entry]) -> bool:
+    new = [each.subject for each in entries if each.is_accepted and each.subject not in step.before.facts]
+    return len(set(new)) < len(new)
+
+
 def _changes_nothing(step: Step, _: Sequence[Entry]) -> bool:
     return not step.changed
 
@@ -139,6 +144,7 @@ SITUATIONS: Final = (
         "an ACL that exists already",
         lambda step, entries: any(each.subject in step.before.facts for each in entries),
     ),
+    Situation("C-GEN-352", "a new ACL that one request names twice", _repeats_new_subject),
     *(Situation(f"C-GEN-{each}", "a partly rejected request", _is_partly_rejected) for each in _PARTLY_REJECTED),
     *(Situation(f"C-GEN-{each}", "a valid request with ValidateOnly", _is_validated) for each in _VALIDATED),
 )

@@ -27,6 +27,7 @@ from pykraft.protocol.messages.broker_registration_request import Feature, Liste
 from pykraft.protocol.messages.create_topics_request import CreatableReplicaAssignment, CreatableTopic
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
+from pykraft.protocol.uuids import random_uuid
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH
 from pykraft.zookeeper.ops import get_data
@@ -153,7 +154,7 @@ async def waits_for_replicas(migration: MigrationRun) -> None:
 
 @again("C-MIG-03")
 async def no_broker_while_waiting(migration: MigrationRun) -> None:
-    """Check that KRaft brokers are still rejected, also with the id of a ZooKeeper-mode broker that is down.
+    """Check that KRaft brokers are still rejected, also with the id of a ZooKeeper-mode broker, registered or not.
 
     A background task then retries a registration while the metadata is copied.
     """
@@ -163,12 +164,34 @@ async def no_broker_while_waiting(migration: MigrationRun) -> None:
     for broker_id in migration.ids[HOSTS : HOSTS + 1]:
         code = (await broker.register(broker_id=broker_id)).error_code
         require(code, "BrokerRegistrationResponse.errorCode", "an error", code)
+    await _expect_no_change_of_mode(migration)
 
     async def accepted_at() -> int:
         await async_poll(broker.register, math.inf, until=lambda found: not found.error_code, interval_s=PROBE_S)
         return await controller.registration_offset(broker) or (await log_end(controller))[0]
 
     migration.meanwhile("a KRaft broker", accepted_at)
+
+
+async def _expect_no_change_of_mode(migration: MigrationRun) -> None:
+    """Check that a registered ZooKeeper-mode broker cannot restart as a KRaft broker.
+
+    This takes a further broker without a session, because any controller rejects the id of a running broker.
+    """
+    controller, broker = migration.controller, None
+    with if_possible("a stopped ZooKeeper-mode broker"):
+        controller.version(ApiKey.UNREGISTER_BROKER)  # Without this API, the broker would join the migration.
+        level = int((await controller.image()).metadata_version)
+        stopped = await controller.broker()
+        response = await stopped.register(is_migrating_zk_broker=True, features=[Feature(FEATURE_NAME, level, level)])
+        expect(response, error_code=ErrorCode.NONE)
+        broker = stopped
+    if broker is None:
+        return
+    code = (await broker.register(incarnation_id=random_uuid(controller.random))).error_code
+    with if_possible("the removal of a broker"):
+        await unregister(controller, broker)
+    require(code, "BrokerRegistrationResponse.errorCode", "an error", code)
 
 
 @again("C-MIG-04")

@@ -55,10 +55,13 @@ async def _send_with_patterns(history: History, request: CreateAclsRequestData |
 
 
 async def any_acl_creation(history: History) -> None:
+    """Create a few ACLs. Some requests have an invalid one, and about half name an ACL twice (KAFKA-19347)."""
     acls = list(dict.fromkeys(_any_acl(history) for _ in range(history.rng.randint(2, 5))))
     if history.deal("invalid ACL", [True, False, False]):
         acls.append(replace(acls[0], resource_type=AclResourceType.CLUSTER.value))
     creations = [AclCreation(*astuple(each)) for each in history.shuffled(acls)]
+    if len(creations) % 2:  # This needs no random choice, which would change every later step of a seed.
+        creations.append(creations[0])
     await _send_with_patterns(history, CreateAclsRequestData(creations))
 
 
