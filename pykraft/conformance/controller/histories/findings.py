@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from enum import IntEnum
 from typing import Final, NamedTuple
 
 from pykraft.conformance.case import FailedError, SkippedError
@@ -23,21 +24,40 @@ ROWS_MAX: Final = 8
 FAILOVER: Final = "C-GEN-14"
 
 
+class Certainty(IntEnum):
+    """How certain it is that a failure shows a bug of the controller."""
+
+    DOUBTFUL = 1
+    """A correct timer, a timeout or an earlier request can explain the failure."""
+    PROBABLE = 2
+    """Only another client or a slow machine can explain the failure."""
+    PROVEN = 3
+    """Nothing else can explain the failure, so it counts although it does not recur."""
+
+
 class Finding(NamedTuple):
-    """A case's failure in a history, with the history's traffic up to it. `is_doubtful` if a timer can explain it."""
+    """A case's failure in a history, with the history's traffic up to it."""
 
     case_id: str
     history: str
     step_number: int
-    is_doubtful: bool
+    certainty: Certainty
     failure: FailedError
     traffic: Sequence[Sent]
+
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether the failure can also happen to a correct controller that nobody else uses."""
+        return self.certainty is Certainty.DOUBTFUL
 
     def is_confirmed_by(self, later: Iterable[Finding]) -> bool:
         """Return whether the findings of the history's repetitions confirm this one.
 
-        A doubtful failure must recur in the same step of every repetition, which a timer is very unlikely to hit.
+        A proven failure needs no repetition, and a probable one must recur in any step. A doubtful failure must recur
+        in the same step of every repetition, which a timer is very unlikely to hit.
         """
+        if self.certainty is Certainty.PROVEN:
+            return True
         alike = [each for each in later if (each.case_id, each.history) == (self.case_id, self.history)]
         if not self.is_doubtful and not all(each.is_doubtful for each in alike):
             return True
@@ -59,6 +79,13 @@ class Outcome:
     repetition_error: FailedError | SkippedError | None = None
     """Why a repetition ended early, if one did."""
     failover_error: FailedError | SkippedError | None = None
+
+    def confirm(self, findings: Sequence[Finding], repeated: Sequence[Finding] = ()) -> list[Finding]:
+        """Keep the findings that are proven or that `repeated` confirms. Return those whose cases are still open."""
+        for finding in findings:
+            if finding.is_confirmed_by(repeated):
+                self.confirmed.setdefault(finding.case_id, finding)
+        return [each for each in findings if each.case_id not in self.confirmed]
 
 
 def _short(line: str) -> str:

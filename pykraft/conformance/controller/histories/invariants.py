@@ -286,3 +286,6 @@ def _epochs_rise(step: Step) -> Iterator[Check]:
         is_same = (old.leader, old.isr, old.replicas) == (new.leader, new.isr, new.replicas)
         yield from has(subject, new, leader_epoch=above(old.leader_epoch - (old.leader == new.leader)))
         yield from has(subject, new, partition_epoch=above(old.partition_epoch - is_same))
+
+
+INVARIANT_IDS: Final = frozenset(each.id for each in INVARIANTS)

@@ -8,29 +8,24 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import trio
 
 from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET
 from pykraft.conformance.case import FailedError
 from pykraft.conformance.controller import renewals
+from pykraft.conformance.controller.histories.background import fenced_brokers
+from pykraft.conformance.controller.histories.blame import Blame, depends_on_timers
 from pykraft.conformance.controller.histories.contracts import entries_of
-from pykraft.conformance.controller.histories.contracts.entry import (
-    Entry,
-)
-from pykraft.conformance.controller.histories.findings import Finding, Outcome, failure_of
+from pykraft.conformance.controller.histories.contracts.entry import Entry, scope_of
+from pykraft.conformance.controller.histories.findings import Certainty, Finding, Outcome, failure_of
 from pykraft.conformance.controller.histories.generator.brokers import report_offsets
 from pykraft.conformance.controller.histories.generator.configs import (
     UNCLEAN,
 )
 from pykraft.conformance.controller.histories.generator.history import History, Resources
-from pykraft.conformance.controller.histories.judge import (
-    fenced_brokers,
-    forbidden_elections,
-    judge,
-    possibly_timed_elections,
-)
+from pykraft.conformance.controller.histories.judge import judge
 from pykraft.conformance.controller.histories.operations import Aspect, operation_of
 from pykraft.conformance.controller.histories.prediction import Prediction, Rejection
 from pykraft.conformance.controller.histories.shutdowns import Shutdowns
@@ -56,10 +51,16 @@ SESSION_WAITS_MAX: Final = 3
 PROGRESS_STEPS: Final = 20
 FINDINGS_MAX: Final = 5
 """The most findings that one history keeps for a case."""
+PROOF_QUIET_PERIODS: Final = 5
+"""The quiet periods after which a change that is still missing from the log counts as lost, and not as late."""
 SLOW_HEARTBEAT_S: Final = 0.1
 """A heartbeat that took this long may really have timed out, because Kafka gives heartbeats a short deadline."""
 _INDEFINITE: Final = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 _SWITCHED_OFF: Final = (ErrorCode.SECURITY_DISABLED, ErrorCode.TOPIC_DELETION_DISABLED)
+_Verdicts: TypeAlias = dict[str, list[Check]]
+"""The failed checks of a step, by the id of their case."""
+_Rated: TypeAlias = dict[str, tuple[Certainty, list[Check]]]
+"""The most certain of a step's failed checks, with that certainty, by the id of their case."""
 
 
 @dataclass
@@ -77,8 +78,8 @@ class Shared:
     """For each API, how many of its latest requests had no definite result."""
     suspected_apis: set[int] = field(default_factory=set)
     """The APIs with a finding about a request that had no definite result."""
-    not_late: set[str] = field(default_factory=set)
-    """The cases with a failure that was still there after the quiet period."""
+    not_late: dict[str, Certainty] = field(default_factory=dict)
+    """For each case, the highest certainty of a failure that was still there after the quiet period."""
 
     def resume_suspected_apis(self) -> None:
         """Let a repetition send the suspected APIs that the histories have given up, so that a failure can recur."""
@@ -116,6 +117,8 @@ class JudgingReceiver:
         self._former: frozenset[Subject] = frozenset()
         self._unsettled: set[Subject] = set()
         """The subjects that a request without a definite result may still change."""
+        self._unreliable: set[Subject] = set()
+        """The subjects of a lost request, a missing effect or an expired session, which can affect later steps."""
 
     @property
     def image(self) -> MetadataImage:
@@ -195,6 +198,7 @@ class JudgingReceiver:
             shared.unclean_default,
             frozenset(self.history.shutting_down),
             self._former,
+            is_forwarded=not is_direct,
         )
         entries = entries_of(step)
         if shared.controller.log.leader_epoch != epoch:
@@ -231,7 +235,7 @@ class JudgingReceiver:
             checks = self._unfounded_errors(step, entries, took_s)
         if checks:
             shared.suspected_apis.add(step.api)
-            self._note_failure(operation_of(step, entries).case_id(Aspect.DECISION), step, checks, is_doubtful=True)
+            self._note_failure(operation_of(step, entries).case_id(Aspect.DECISION), step, checks, Certainty.DOUBTFUL)
         shared.lost_in_a_row[step.api] += 1
         if shared.lost_in_a_row[step.api] == UNANSWERED_MAX:
             shared.outcome.refusals[step.api] = f"{api_name(step.api)} gets no definite result"
@@ -239,7 +243,8 @@ class JudgingReceiver:
         await trio.sleep(self.client.settings.quiet_s)
         await self.catch_up()
         if not step.before.differences(self.state):
-            self._unsettled.update(subject for each in entries for subject in (each.subject, *each.scope))
+            self._unsettled.update(scope_of(entries))
+        self._unreliable.update(each.subject for each in entries)
 
     def _unfounded_errors(self, step: Step, entries: Sequence[Entry], took_s: float) -> list[Check]:
         """Return a failed check for each valid entry to which a leader gave no definite result, for no known reason."""
@@ -256,54 +261,91 @@ class JudgingReceiver:
 
     async def _judge(self, step: Step, entries: Sequence[Entry], prediction: Prediction | None) -> Step:
         """Judge a step, and return it with the records that came late."""
-        shared, verdicts = self._shared, judge(step, entries, prediction)
-        forbidden = forbidden_elections(step, verdicts) if self._unsettled.isdisjoint(step.changed) else {}
-        if any(verdicts.values()) and self._is_disturbed(step, entries):
-            verdicts = forbidden
-        if any(checks and case_id not in shared.not_late for case_id, checks in verdicts.items()):
-            await trio.sleep(self.client.settings.quiet_s)  # A controller may elect after it has responded.
-            late = await self.catch_up()
-            step = replace(step, after=self.state, records=[*step.records, *late])
-            again = judge(step, entries_of(step), prediction)
-            verdicts = {case_id: checks if again.get(case_id) else [] for case_id, checks in verdicts.items()}
-            shared.not_late.update(case_id for case_id, checks in verdicts.items() if checks)
-        for case_id, checks in verdicts.items():
-            if checks and case_id in forbidden:
-                self._note_failure(case_id, step, forbidden[case_id], is_doubtful=False)
-            elif checks:
-                is_doubtful = bool(fenced_brokers(step) - _asking_to_stop(step) or possibly_timed_elections(step))
-                self._note_failure(case_id, step, checks, is_doubtful=is_doubtful)
-            else:
-                shared.outcome.passed_steps[case_id] += 1
-        reached = shared.outcome.situations
-        reached.update(
-            [e for e in SITUATIONS if e.case_id in verdicts and e not in reached and e.occurs(step, entries)]
-        )
+        outcome = self._shared.outcome
+        verdicts = self._usable_verdicts(step, judge(step, entries, prediction))
+        failed = {case_id: checks for case_id, checks in verdicts.items() if checks}
+        rated = self._rated(step, failed)
+        if self._needs_wait(rated):
+            step, rated = await self._await_late_changes(step, failed, prediction)
+        for case_id, (certainty, checks) in rated.items():
+            self._note_failure(case_id, step, checks, certainty)
+            if case_id == operation_of(step, entries).case_id(Aspect.EFFECT):
+                self._unreliable.update(each.subject for each in checks)
+        outcome.passed_steps.update(verdicts.keys() - rated.keys())
+        missing = [each for each in SITUATIONS if each.case_id in verdicts and each not in outcome.situations]
+        outcome.situations.update(each for each in missing if each.occurs(step, entries))
         return step
 
-    def _is_disturbed(self, step: Step, entries: Sequence[Entry]) -> bool:
-        """Return whether a timer or an earlier request may have changed the state during the step."""
-        scope = {subject for each in entries for subject in (each.subject, *each.scope)}
-        if step.api is not ApiKey.ELECT_LEADERS and not possibly_timed_elections(step) <= scope:
-            return True
+    def _usable_verdicts(self, step: Step, verdicts: _Verdicts) -> _Verdicts:
+        """Drop the verdicts of a failed step that an earlier request or the expiry of a session may have spoiled."""
+        if not any(verdicts.values()):
+            return verdicts
+        if not self._unsettled.isdisjoint(step.changed):
+            return {}
+        if self._may_have_expired_session(step):
+            return {case_id: checks for case_id, checks in verdicts.items() if not all(map(depends_on_timers, checks))}
+        return verdicts
+
+    def _may_have_expired_session(self, step: Step) -> bool:
+        """Return whether the step fences or replaces a broker that has been silent for most of a session."""
         silent_since_s = trio.current_time() - self._shared.session_s * (1 - SLACK)
-        concerned = fenced_brokers(step)
-        if step.api is ApiKey.BROKER_REGISTRATION and step.broker is not None and not step.broker.fenced:
-            concerned.add(step.broker.id)
-        if any(self._heard_s.get(each, silent_since_s) <= silent_since_s for each in concerned):
-            return True
-        return not self._unsettled.isdisjoint(step.changed)
+        broker_ids = fenced_brokers(step)
+        if step.replaces_unfenced_broker:
+            broker_ids.add(step.request.broker_id)
+        return any(self._heard_s.get(each, silent_since_s) <= silent_since_s for each in broker_ids)
 
-    def _note_failure(self, case_id: str, step: Step, checks: Sequence[Check], *, is_doubtful: bool) -> None:
+    def _rated(self, step: Step, failed: _Verdicts) -> _Rated:
+        if not failed:
+            return {}
+        blame = Blame(step, entries_of(step), self._unreliable)
+        return {case_id: blame.strongest(case_id, checks) for case_id, checks in failed.items()}
+
+    def _needs_wait(self, rated: _Rated) -> bool:
+        """Return whether a failure says more than its case's earlier ones. Waiting for each would take too long."""
+        return any(certainty > self._shared.not_late.get(case_id, 0) for case_id, (certainty, _) in rated.items())
+
+    async def _await_late_changes(
+        self, step: Step, failed: _Verdicts, prediction: Prediction | None
+    ) -> tuple[Step, _Rated]:
+        """Return the step with its late records, and the failures that remain after the quiet period.
+
+        A controller may elect after it has responded. A slow machine can delay that further, so a failure is only
+        probable if it disappears within PROOF_QUIET_PERIODS.
+        """
+        step, again = await self._after_quiet_period(step, prediction)
+        rated = self._rated(step, {case_id: checks for case_id, checks in failed.items() if again.get(case_id)})
+        for _ in range(PROOF_QUIET_PERIODS - 1):
+            proven = {
+                case_id: checks for case_id, (certainty, checks) in rated.items() if certainty is Certainty.PROVEN
+            }
+            if not proven:
+                break
+            step, again = await self._after_quiet_period(step, prediction)
+            for case_id, checks in proven.items():
+                if {each.subject for each in checks}.isdisjoint(each.subject for each in again.get(case_id, ())):
+                    rated[case_id] = Certainty.PROBABLE, checks
+        not_late = self._shared.not_late
+        for case_id, (certainty, _) in rated.items():
+            not_late[case_id] = max(certainty, not_late.get(case_id, certainty))
+        return step, rated
+
+    async def _after_quiet_period(self, step: Step, prediction: Prediction | None) -> tuple[Step, _Verdicts]:
+        """Extend a step by one quiet period, and return it with its new verdicts."""
+        await trio.sleep(self.client.settings.quiet_s)
+        late = await self.catch_up()
+        step = replace(step, after=self.state, records=[*step.records, *late])
+        return step, judge(step, entries_of(step), prediction)
+
+    def _note_failure(self, case_id: str, step: Step, checks: Sequence[Check], certainty: Certainty) -> None:
         request = f"request: {api_name(step.api)} v{step.version} {text(step.request)}"
-        self.note(case_id, checks, step.before, request, is_doubtful=is_doubtful)
+        self.note(case_id, checks, step.before, request, certainty)
 
-    def note(self, case_id: str, checks: Sequence[Check], before: State, event: str, *, is_doubtful: bool) -> None:
+    def note(self, case_id: str, checks: Sequence[Check], before: State, event: str, certainty: Certainty) -> None:
         """Keep the failed checks of the latest step. `event` says what has happened in it."""
-        if sum((each.case_id, each.is_doubtful) == (case_id, is_doubtful) for each in self.findings) < FINDINGS_MAX:
+        if sum((each.case_id, each.certainty) == (case_id, certainty) for each in self.findings) < FINDINGS_MAX:
             place = f'step {self._steps} of the history "{self.name}", with seed {self._seed}'
             failure, traffic = failure_of(checks, before, place, event), list(self.client.traffic)
-            self.findings.append(Finding(case_id, self.name, self._steps, is_doubtful, failure, traffic))
+            self.findings.append(Finding(case_id, self.name, self._steps, certainty, failure, traffic))
 
     def _learn(self, step: Step, entries: Sequence[Entry], sent_s: float) -> None:
         """Keep what a step reveals about the target's settings and its state in memory."""
@@ -311,8 +353,11 @@ class JudgingReceiver:
         shared.lost_in_a_row[step.api] = 0
         shared.shutdowns.follow(step)
         self._former |= {each for each in step.changed if each.kind == "topic" and each not in step.after.facts}
+        for broker_id in fenced_brokers(step) - step.asking_to_stop:
+            if self._heard_s.get(broker_id) == math.inf:  # A background heartbeat can unfence it at any time.
+                self._unreliable.add(Subject("broker", broker_id))
         if step.api is ApiKey.BROKER_HEARTBEAT and not step.response.error_code:
-            is_renewed = not _asking_to_stop(step) and shared.session_s > 2 * renewals.INTERVAL_S
+            is_renewed = not step.asking_to_stop and shared.session_s > 2 * renewals.INTERVAL_S
             self._heard_s[step.request.broker_id] = math.inf if is_renewed else sent_s
         for code in _SWITCHED_OFF:
             if any(each.code == code for each in entries):
@@ -322,9 +367,3 @@ class JudgingReceiver:
                 if entry.is_accepted and all(each.name != UNCLEAN for each in topic.configs):
                     values = [each.value for each in entry.result.configs or () if each.name == UNCLEAN]
                     shared.unclean_default = values == ["true"] if values else shared.unclean_default
-
-
-def _asking_to_stop(step: Step) -> set[int]:
-    """Return the sender of a heartbeat that asks to be fenced or to shut down, or else no broker."""
-    is_asking = step.api is ApiKey.BROKER_HEARTBEAT and (step.request.want_fence or step.request.want_shut_down)
-    return {step.request.broker_id} if is_asking else set()

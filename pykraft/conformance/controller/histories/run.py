@@ -1,7 +1,7 @@
-"""Runs all histories, and repeats those with a failure to see whether it recurs.
+"""Runs all histories, and repeats those with an unproven failure to see whether it recurs.
 
 The histories run one at a time. One that waits for a session to expire, or for the failover, lets the next one run, so
-that they share the wait. A failure counts only if it recurs with new brokers and names: then it was not caused by a
+that they share the wait. A repetition has new brokers and names. If a failure recurs there, it was not caused by a
 timer, another client or a slow machine.
 """
 
@@ -16,7 +16,7 @@ import trio
 from pykraft.client.quorum import NodeRequestError
 from pykraft.conformance.case import FailedError, SkippedError, concurrently
 from pykraft.conformance.controller.histories.clean_up import clean_up
-from pykraft.conformance.controller.histories.findings import FAILOVER, REPETITIONS, Finding, Outcome
+from pykraft.conformance.controller.histories.findings import FAILOVER, REPETITIONS, Certainty, Finding, Outcome
 from pykraft.conformance.controller.histories.generator.brokers import revive_all
 from pykraft.conformance.controller.histories.generator.history import BROKERS, Resources
 from pykraft.conformance.controller.histories.generator.openings import OPENINGS
@@ -129,7 +129,7 @@ class _Round:
         if self._shared.outcome.failover_error is not None or receiver.has_unsettled_request:
             return
         if failed := [each for each in kept_across_failover(before, receiver.state) if not each.holds]:
-            receiver.note(FAILOVER, failed, before, "the quorum has elected a leader", is_doubtful=False)
+            receiver.note(FAILOVER, failed, before, "the quorum has elected a leader", Certainty.PROVEN)
         else:
             self._shared.outcome.passed_steps[FAILOVER] += 1
 
@@ -147,30 +147,39 @@ class _Round:
         self._has_failed_over.set()
 
 
+def _histories_to_repeat(suspected: Sequence[Finding], *, is_first_attempt: bool) -> list[str]:
+    """Return the names of the histories that can confirm the findings.
+
+    One history is usually enough for a case with a probable finding, so the first attempt leaves out its others.
+    """
+    chosen: dict[str, str] = {}
+    for finding in suspected:
+        if is_first_attempt and not finding.is_doubtful:
+            chosen.setdefault(finding.case_id, finding.history)
+    names = {chosen.get(each.case_id, each.history) for each in suspected}
+    return [name for name in OPENINGS if name in names]
+
+
 async def run_histories(controller: Controller) -> Outcome:
     """Run every history against a controller. Raises FailedError, SkippedError, OSError if none can begin."""
     shared = Shared(controller, await controller.cluster_id(), await session_s(controller))
     await controller.log.read()
     outcome, fails_over = shared.outcome, controller.settings.histories_fail_over
-    suspected = await _Round(shared, list(OPENINGS), fails_over=fails_over).run(RUN_S_MAX / 2)
+    suspected = outcome.confirm(await _Round(shared, list(OPENINGS), fails_over=fails_over).run(RUN_S_MAX / 2))
     interruption, refusals = outcome.interruption, dict(outcome.refusals)
     repeated: list[Finding] = []
     for attempt in range(REPETITIONS):
-        # One history is usually enough to confirm a case, so the first attempt leaves out the others.
-        clearest = {each.case_id: each for each in suspected[::-1] if not each.is_doubtful and not attempt}
-        names = {clearest.get(each.case_id, each).history for each in suspected}
+        names = _histories_to_repeat(suspected, is_first_attempt=attempt == 0)
         outcome.interruption = None
         shared.resume_suspected_apis()
-        repetition = _Round(shared, [name for name in OPENINGS if name in names], fails_over=fails_over)
-        repeated += await repetition.run(RUN_S_MAX / 2 / REPETITIONS)
-        for finding in suspected:
-            if finding.is_confirmed_by(repeated):
-                outcome.confirmed.setdefault(finding.case_id, finding)
-        suspected = [each for each in suspected if each.case_id not in outcome.confirmed]
+        findings = await _Round(shared, names, fails_over=fails_over).run(RUN_S_MAX / 2 / REPETITIONS)
+        repeated += outcome.confirm(findings)  # A race may strike for the first time in a repetition.
+        suspected = outcome.confirm(suspected, repeated)
         outcome.repetition_error = outcome.repetition_error or outcome.interruption
     outcome.interruption = interruption or outcome.repetition_error
     outcome.refusals |= refusals
-    clear = [each for each in (*suspected, *repeated) if not each.is_doubtful and each.case_id not in outcome.confirmed]
-    for finding in (*clear, *suspected):
-        outcome.unconfirmed.setdefault(finding.case_id, finding)
+    probable = [each for each in (*suspected, *repeated) if not each.is_doubtful]
+    for finding in (*probable, *suspected):
+        if finding.case_id not in outcome.confirmed:
+            outcome.unconfirmed.setdefault(finding.case_id, finding)
     return outcome

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pykraft.conformance.controller.histories.generator.history import Resources
@@ -32,14 +33,20 @@ def topic_configs(name: str) -> Subject:
     return Subject("configs", ConfigResource(ResourceType.TOPIC, name))
 
 
-def own_image(whole: MetadataImage, own: Resources, offset: int) -> MetadataImage:
-    """Copy a history's resources into a new image, with the features, brokers and defaults that decisions depend on."""
+def own_image(
+    whole: MetadataImage, own: Resources, offset: int, replaced: Mapping[Subject, PartitionRegistration] | None = None
+) -> MetadataImage:
+    """Copy a history's resources into a new image, with the features, brokers and defaults that decisions depend on.
+
+    The partitions in `replaced` get that state instead of the one in `whole`.
+    """
     image = MetadataImage()
     image.features, image.brokers = dict(whole.features), dict(whole.brokers)
     image.zk_migration_state, image.producer_ids = whole.zk_migration_state, whole.producer_ids
     for topic in filter(None, map(whole.topics_by_name.get, own.all_topics)):
         image.apply(TopicRecord(topic.name, topic.id), offset, 0)
-        for number, state in topic.partitions.items():
+        for number, current in topic.partitions.items():
+            state = replaced.get(Subject("partition", (topic.name, number)), current) if replaced else current
             record = partition_record(topic.id, number, state, bool(state.directories))
             record.eligible_leader_replicas = sorted(state.elr)  # pykraft's operations would correct another order.
             image.apply(record, offset, 0)

@@ -36,6 +36,8 @@ class Step:
     """The brokers that have asked to shut down, which the log need not show."""
     former: frozenset[Subject]
     """The topics that the history has deleted before."""
+    is_forwarded: bool = False
+    """Whether the request went through the broker of --bootstrap-server."""
 
     @property
     def api(self) -> ApiKey:
@@ -49,6 +51,17 @@ class Step:
     def broker(self) -> BrokerRegistration | None:
         """The earlier registration of the broker that the request is from or about, if there is one."""
         return self.before.image.brokers.get(getattr(self.request, "broker_id", -1))
+
+    @property
+    def asking_to_stop(self) -> set[int]:
+        """The sender of a heartbeat that asks to be fenced or to shut down, or else no broker."""
+        is_asking = self.api is ApiKey.BROKER_HEARTBEAT and (self.request.want_fence or self.request.want_shut_down)
+        return {self.request.broker_id} if is_asking else set()
+
+    @property
+    def replaces_unfenced_broker(self) -> bool:
+        """Whether the request is a registration with the id of a broker that the log has as unfenced."""
+        return self.api is ApiKey.BROKER_REGISTRATION and self.broker is not None and not self.broker.fenced
 
     @cached_property
     def changed(self) -> list[Subject]:

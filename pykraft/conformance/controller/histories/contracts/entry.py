@@ -36,6 +36,16 @@ class Entry:
         return self.code in self.success_codes
 
 
+def applied_entries(step: Step, entries: Iterable[Entry]) -> list[Entry]:
+    """Return the entries that the controller has accepted, unless the request was only to be validated."""
+    return [each for each in entries if each.is_accepted and not step.validates_only]
+
+
+def scope_of(entries: Iterable[Entry]) -> set[Subject]:
+    """Return all subjects that the entries may change."""
+    return {subject for entry in entries for subject in (entry.subject, *entry.scope)}
+
+
 def result_for(step: Step, results: Mapping[Any, Any], key: object) -> Any:
     """Return the result of an entry, which is the whole response if that has an error."""
     return step.response if getattr(step.response, "error_code", 0) else results.get(key)
