@@ -30,6 +30,7 @@ UNKNOWN_MECHANISM: Final = 0
 
 
 def _existing_acls(history: History) -> list[Acl]:
+    """Return the history's ACLs in an order that does not depend on their random ids."""
     return sorted(history.image.acls.values(), key=astuple)
 
 
@@ -50,6 +51,7 @@ def _any_acl(history: History) -> Acl:
 
 
 async def _send_with_patterns(history: History, request: CreateAclsRequestData | DeleteAclsRequestData) -> None:
+    """Send a request in a version that has pattern types, or not at all if the controller has none."""
     if (version := history.version(request.API_KEY, PATTERNS_SINCE_VERSION)) >= PATTERNS_SINCE_VERSION:
         await history.send(request, version)
 
@@ -86,6 +88,7 @@ async def any_acl_deletion(history: History) -> None:
 
 
 async def any_quota_change(history: History) -> None:
+    """Set and remove quotas of a few entities. Some entries have a mistake, and some remove every quota."""
     entries = []
     for entity in history.some(history.own.quota_entities, 3):
         changes = [
@@ -106,6 +109,7 @@ async def any_quota_change(history: History) -> None:
 
 
 async def any_credential_change(history: History) -> None:
+    """Set or delete a SCRAM credential for each of a few users. Some of the changes are invalid."""
     if not history.image.metadata_version.is_scram_supported:
         return
     rng, request = history.rng, scram.AlterUserScramCredentialsRequestData()

@@ -25,6 +25,13 @@ OFFLINE_DIRS_SINCE_VERSION: Final = 1
 HEARTBEATS_MAX: Final = 4
 """The most heartbeats with which a broker asks for the same change of its state."""
 UNKNOWN_LEVEL: Final = 30_000
+"""A metadata.version that no controller has."""
+DIRECTORY_COUNTS: Final = (1, 1, 1, 2, 3)
+"""How many log directories each of a history's brokers has."""
+REGISTRATION_VARIANTS: Final = 4
+"""The number of requests among which `any_registration` takes turns."""
+PRODUCER_ID_EPOCH_ERRORS: Final = (0, 0, -1)
+"""The amounts by which the broker epoch of AllocateProducerIds is wrong, in turn."""
 _FORGETFUL_LEVELS: Final = range(MetadataVersion.IBP_3_6_IV0, MetadataVersion.IBP_3_9_IV0)
 """The highest metadata.version of Kafka 3.6 to 3.8, which forget a fenced incarnation even if they reject the next one.
 
@@ -47,7 +54,7 @@ async def register(history: History, broker_id: int, *, is_clean: bool = False, 
         rack=rng.choice([None, "a", "b"]),
     )
     if version >= LOG_DIRS_SINCE_VERSION:
-        count = max(1, history.own.broker_ids.index(broker_id) - 1)  # The last two brokers have several.
+        count = DIRECTORY_COUNTS[history.own.broker_ids.index(broker_id)]
         request.log_dirs = [history.own.directory(broker_id, number) for number in history.shuffled(range(count))]
     if version >= PREVIOUS_EPOCH_SINCE_VERSION and before is not None:
         request.previous_broker_epoch = before.epoch if is_clean else rng.choice([-1, before.epoch - 1])
@@ -75,10 +82,12 @@ async def heartbeat(history: History, broker_id: int, **fields: Any) -> Any:
 
 
 async def fence(history: History, broker_id: int) -> None:
+    """Let a broker ask to be fenced, which stands in for a crash without the wait for its session."""
     await heartbeat(history, broker_id, want_fence=True)
 
 
 async def unfence(history: History, broker_id: int) -> None:
+    """Send heartbeats until the broker is unfenced or told to shut down, but at most HEARTBEATS_MAX."""
     for _ in range(HEARTBEATS_MAX):
         response = await heartbeat(history, broker_id)
         if response is None or not response.is_fenced or response.should_shut_down:
@@ -122,11 +131,13 @@ async def revive(history: History, broker_id: int) -> None:
 
 
 async def revive_all(history: History) -> None:
+    """Make all the history's brokers active, in random order."""
     for broker_id in history.shuffled(history.own.broker_ids):
         await revive(history, broker_id)
 
 
 async def unregister(history: History, broker_id: int) -> None:
+    """Send UnregisterBroker, whether or not the broker is registered."""
     await history.send(UnregisterBrokerRequestData(broker_id))
 
 
@@ -153,12 +164,12 @@ async def assign(history: History, broker_id: int, directories: list[tuple[Parti
         concerns_elr = state.elr or not state.isr or (is_offline and image.is_elr_enabled)
         if not concerns_elr and not (is_offline and state.is_reassigning):
             grouped.setdefault(directory, {}).setdefault(topic.id, []).append(assignment.PartitionData(number))
-    entries = [
-        assignment.DirectoryData(directory, [assignment.TopicData(*each) for each in topics.items()])
-        for directory, topics in grouped.items()
-    ]
+    entries = []
+    for directory, by_topic in grouped.items():
+        topics = [assignment.TopicData(topic_id, partitions) for topic_id, partitions in by_topic.items()]
+        entries.append(assignment.DirectoryData(directory, topics))
     if entries:
-        if history.chance(0.3):
+        if history.chance(0.3):  # An unknown topic and partition must not spoil the entries after them.
             entries[0].topics[0].partitions.insert(0, assignment.PartitionData(UNKNOWN_PARTITION))
             entries[0].topics.insert(0, assignment.TopicData(history.deleted_topic_id, [assignment.PartitionData(0)]))
         await history.send(assignment.AssignReplicasToDirsRequestData(broker_id, broker.epoch, entries))
@@ -168,6 +179,7 @@ async def assign(history: History, broker_id: int, directories: list[tuple[Parti
 
 
 async def any_heartbeat(history: History) -> None:
+    """Send a heartbeat that asks to serve, to be fenced or to shut down, or has an old offset or a wrong epoch."""
     for broker in history.some(history.brokers(), 1):
         variants: list[dict[str, Any]] = [
             {},
@@ -188,12 +200,14 @@ def offset_before_registration(broker: BrokerRegistration) -> int:
 
 
 async def any_revival(history: History) -> None:
+    """Make one or two inactive brokers active, so that a history does not run out of brokers."""
     active = history.active_ids()
     for broker_id in history.some([each for each in history.own.broker_ids if each not in active], 2):
         await revive(history, broker_id)
 
 
 async def any_restart(history: History) -> None:
+    """Stop a broker cleanly or uncleanly, register its next incarnation, and usually unfence that."""
     broker_id, is_clean = history.rng.choice(history.own.broker_ids), history.deal("clean", [True, False])
     await (shut_down if is_clean else fence)(history, broker_id)
     await restart(history, broker_id, is_clean=is_clean)
@@ -202,6 +216,7 @@ async def any_restart(history: History) -> None:
 
 
 async def any_repeated_registration(history: History) -> None:
+    """Let a random broker repeat the registration of its current incarnation."""
     await register_again(history, history.rng.choice(history.own.broker_ids))
 
 
@@ -217,6 +232,7 @@ async def any_registration(history: History) -> None:
         {"features": [*others, Feature(FEATURE_NAME, UNKNOWN_LEVEL, UNKNOWN_LEVEL)]},
         {"log_dirs": [history.own.directory(broker_id, 0), *taken[:1]]} if taken else {},
     ]
+    assert len(variants) == REGISTRATION_VARIANTS
     mistake = history.deal("registration", variants)
     await register(history, broker_id, **mistake)
     newest = max(each.max_supported_version for each in history.features if each.name == FEATURE_NAME)
@@ -225,11 +241,13 @@ async def any_registration(history: History) -> None:
 
 
 async def any_unregistration(history: History) -> None:
-    own = history.own
-    await unregister(history, history.rng.choice([e for e in own.broker_ids if e not in own.configured_broker_ids]))
+    """Unregister one of the brokers that get no configs, in whatever state it is."""
+    removable = [each for each in history.own.broker_ids if each not in history.own.configured_broker_ids]
+    await unregister(history, history.rng.choice(removable))
 
 
 async def any_assignment(history: History) -> None:
+    """Let a broker report directories for a few partitions. It may lack the replica or the directory."""
     for broker in history.some(history.brokers(), 1):
         choices = [*broker.directories * 3, history.own.directory(broker.id, 1), DIRECTORY_LOST]
         chosen = history.some(history.partitions(), 4)
@@ -237,6 +255,7 @@ async def any_assignment(history: History) -> None:
 
 
 async def any_directory_failure(history: History) -> None:
+    """Let some, but never all, of a broker's log directories fail."""
     able = [each for each in history.brokers() if len(each.directories) > 1 and each.id not in history.shutting_down]
     for broker in history.some(able, 1):
         failed = history.some(sorted(broker.directories), len(broker.directories) - 1)
@@ -244,6 +263,7 @@ async def any_directory_failure(history: History) -> None:
 
 
 async def any_producer_ids(history: History) -> None:
+    """Let a broker ask for a block of producer ids, sometimes with an outdated broker epoch."""
     for broker in history.some(history.brokers(), 1):
-        epoch = broker.epoch + history.deal("producer ids", [0, 0, -1])
+        epoch = broker.epoch + history.deal("producer ids", PRODUCER_ID_EPOCH_ERRORS)
         await history.send(AllocateProducerIdsRequestData(broker.id, epoch))

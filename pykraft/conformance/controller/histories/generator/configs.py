@@ -41,27 +41,34 @@ VALUES: Final[Mapping[int, Mapping[str, Sequence[str]]]] = {
 
 
 def any_topic_settings(history: History) -> dict[str, str]:
-    values = VALUES[ResourceType.TOPIC]
-    return {key: history.rng.choice(values[key]) for key in values if history.chance(0.5 if key == MIN_ISR else 0.3)}
+    """Return random valid configs for a new topic."""
+    settings = {}
+    for key, values in VALUES[ResourceType.TOPIC].items():
+        if history.chance(0.5 if key == MIN_ISR else 0.3):
+            settings[key] = history.rng.choice(values)
+    return settings
 
 
 async def change(history: History, resource: ConfigResource, key: str, operation: OpType, value: str | None) -> None:
+    """Change one config with IncrementalAlterConfigs."""
     entry = AlterConfigsResource(*resource, [AlterableConfig(key, operation.value, value)])
     await history.send(IncrementalAlterConfigsRequestData([entry]))
 
 
 async def replace_all(history: History, resource: ConfigResource, settings: Mapping[str, str]) -> None:
+    """Replace all configs of a topic or broker with AlterConfigs."""
     entry = legacy.AlterConfigsResource(*resource, [legacy.AlterableConfig(*each) for each in settings.items()])
     await history.send(legacy.AlterConfigsRequestData([entry]))
 
 
 def _any_resources(history: History) -> list[ConfigResource]:
-    names = [topic.name for topic in history.topics()] + history.free_names()[:1]
-    topics = [ConfigResource(ResourceType.TOPIC, name) for name in names]
+    """Return a few topics, one of which may not exist, or a few brokers."""
+    topics = [ConfigResource(ResourceType.TOPIC, name) for name in history.names_and_an_unknown()]
     return history.some(history.deal("resources", [topics, topics, history.own.broker_resources]), 3)
 
 
 def _any_changes(history: History, resource: ConfigResource) -> list[AlterableConfig]:
+    """Return a few valid changes of different configs, and for a topic sometimes an invalid one too."""
     changes, values = [], VALUES[resource.type]
     for key in history.some(list(values), 3):
         value = history.rng.choice(values[key])
@@ -83,12 +90,14 @@ def _any_changes(history: History, resource: ConfigResource) -> list[AlterableCo
 
 
 async def any_change(history: History) -> None:
+    """Send IncrementalAlterConfigs for a few resources, sometimes only to be validated."""
     entries = [AlterConfigsResource(*each, _any_changes(history, each)) for each in _any_resources(history)]
     validate_only = history.deal("validate changes", [True, False, False, False])
     await history.send(IncrementalAlterConfigsRequestData(entries, validate_only))
 
 
 async def any_replacement(history: History) -> None:
+    """Send AlterConfigs for a few resources, sometimes only to be validated."""
     entries = []
     for resource in _any_resources(history):
         changes = [each for each in _any_changes(history, resource) if each.value is not None]

@@ -77,10 +77,12 @@ class Resources:
 
     @property
     def illegal_topics(self) -> list[str]:
+        """The topic names that every controller must reject: with a space, with a non-ASCII letter, and too long."""
         return [f"{self.prefix}a b", f"{self.prefix}é", self.prefix.ljust(LONGEST_TOPIC_NAME + 1, "x")]
 
     @property
     def users(self) -> list[str]:
+        """The user names. Two differ only in case, and the third has characters that often need escaping."""
         return [self.prefix + end for end in ("user", "User", "CN=é, O=a/b:%2F*")]
 
     @property
@@ -90,9 +92,10 @@ class Resources:
 
     @property
     def quota_entities(self) -> list[QuotaEntity]:
+        """The entities that get quotas: a client id and a user of the same name, their pair, and an unusual user."""
         plain, _, unusual = self.users
-        both = ("client-id", plain), ("user", plain)
-        return [both[:1], both[1:], both, (("user", unusual),)]
+        client, user = ("client-id", plain), ("user", plain)
+        return [(client,), (user,), (client, user), (("user", unusual),)]
 
     @property
     def configured_broker_ids(self) -> Sequence[int]:
@@ -101,6 +104,7 @@ class Resources:
 
     @property
     def broker_resources(self) -> list[ConfigResource]:
+        """The config resources of `configured_broker_ids`."""
         return [ConfigResource(ResourceType.BROKER, str(each)) for each in self.configured_broker_ids]
 
     def directory(self, broker_id: int, number: int) -> Uuid:
@@ -137,9 +141,11 @@ class History:
 
     @property
     def image(self) -> MetadataImage:
+        """The receiver's current metadata, from which the next request is built."""
         return self.receiver.image
 
     def chance(self, probability: float) -> bool:
+        """Return True with the given probability."""
         return self.rng.random() < probability
 
     def some(self, options: Sequence[T], most: int) -> list[T]:
@@ -147,6 +153,7 @@ class History:
         return self.rng.sample(options, min(len(options), self.rng.randint(1, most)))
 
     def shuffled(self, options: Sequence[T]) -> list[T]:
+        """Return a new list of the options in random order."""
         return self.rng.sample(options, len(options))
 
     def deal(self, deck: str, options: Sequence[T]) -> T:
@@ -189,10 +196,21 @@ class History:
         taken = {unified(topic.name) for topic in self.topics()}
         return [name for name in self.own.topics if unified(name) not in taken]
 
+    def names_and_an_unknown(self) -> list[str]:
+        """Return the names of the history's topics, and one free name if there is any."""
+        return [topic.name for topic in self.topics()] + self.free_names()[:1]
+
     def partitions(self, name: str | None = None) -> list[Partition]:
         """Return the partitions of one topic, or of all the history's topics."""
-        topics = [topic for topic in self.topics() if name in (None, topic.name)]
-        return [Partition(topic, *each) for topic in topics for each in sorted(topic.partitions.items())]
+        found = []
+        for topic in self.topics():
+            if name in (None, topic.name):
+                found += [Partition(topic, number, state) for number, state in sorted(topic.partitions.items())]
+        return found
+
+    def numbered(self, name: str, *numbers: int) -> list[Partition]:
+        """Return those partitions of a topic that have one of the numbers. There are none if its creation failed."""
+        return [each for each in self.partitions(name) if each.number in numbers]
 
 
 def unified(name: str) -> str:

@@ -26,9 +26,12 @@ RECOVERY_SINCE_VERSION: Final = 1
 ELECTION_TYPES_SINCE_VERSION: Final = 1
 FIXED_FACTOR_SINCE_VERSION: Final = 1
 UNKNOWN_ELECTION_TYPE: Final = 5
+ISR_MISTAKES: Final = 12
+"""The number of mistakes among which `any_invalid_isr_change` takes turns."""
 
 
 def _by_topic(entries: Iterable[tuple[Partition, T]]) -> list[tuple[TopicImage, list[T]]]:
+    """Group the entries of a request by the topic of their partition, keeping their order."""
     grouped: dict[str, tuple[TopicImage, list[T]]] = {}
     for partition, entry in entries:
         grouped.setdefault(partition.topic.name, (partition.topic, []))[1].append(entry)
@@ -52,7 +55,9 @@ def proposing(partition: Partition, isr: Iterable[int], *, is_recovering: bool =
 
 async def alter(history: History, sender: int, proposals: Sequence[Partition], stale_broker: int | None = None) -> None:
     """Send AlterPartition with the proposed states. The request has an earlier broker epoch for `stale_broker`."""
-    epochs = {each.id: each.epoch - (each.id == stale_broker) for each in history.brokers()}
+    epochs = {each.id: each.epoch for each in history.brokers()}
+    if stale_broker in epochs:
+        epochs[stale_broker] -= 1
     is_recovering = any(each.state.leader_recovery_state for each in proposals)
     oldest = RECOVERY_SINCE_VERSION if is_recovering else 0
     version = history.version(ApiKey.ALTER_PARTITION, oldest if stale_broker is None else BROKER_EPOCHS_SINCE_VERSION)
@@ -71,12 +76,12 @@ async def alter(history: History, sender: int, proposals: Sequence[Partition], s
             ]
         return data
 
-    topics = [
-        alteration.TopicData(topic_id=topic.id, partitions=entries)
-        if version >= TOPIC_IDS_SINCE_VERSION
-        else alteration.TopicData(topic_name=topic.name, partitions=entries)
-        for topic, entries in _by_topic((each, entry(each.number, each.state)) for each in proposals)
-    ]
+    topics = []
+    for topic, entries in _by_topic((each, entry(each.number, each.state)) for each in proposals):
+        if version >= TOPIC_IDS_SINCE_VERSION:
+            topics.append(alteration.TopicData(topic_id=topic.id, partitions=entries))
+        else:
+            topics.append(alteration.TopicData(topic_name=topic.name, partitions=entries))
     await history.send(alteration.AlterPartitionRequestData(sender, epochs[sender], topics), version)
 
 
@@ -109,11 +114,16 @@ async def catch_up(history: History, partitions: Sequence[Partition]) -> None:
 
 def online_replicas(history: History, state: PartitionRegistration) -> list[int]:
     """Return the replicas that are not in a failed directory. No real leader proposes another one for the ISR."""
-    brokers = history.image.brokers
-    return [e for e in state.replicas if e not in brokers or brokers[e].has_online_directory(state.directory(e))]
+    online = []
+    for replica in state.replicas:
+        broker = history.image.brokers.get(replica)
+        if broker is None or broker.has_online_directory(state.directory(replica)):
+            online.append(replica)
+    return online
 
 
 async def elect(history: History, partitions: Sequence[Partition], election_type: int) -> None:
+    """Send ElectLeaders for these partitions, unless the controller has no version with this type of election."""
     oldest = 0 if election_type == ElectionType.PREFERRED else ELECTION_TYPES_SINCE_VERSION
     version = history.version(ApiKey.ELECT_LEADERS, oldest)
     numbers = _by_topic((each, each.number) for each in partitions)
@@ -134,13 +144,23 @@ async def reassign(
         await history.send(reassignment.AlterPartitionReassignmentsRequestData(TIMEOUT_MS, may_resize, topics), version)
 
 
+async def reassign_all(history: History, partitions: Iterable[Partition], target: list[int]) -> None:
+    """Move all these partitions to the same replicas, in one request."""
+    await reassign(history, [(each, target) for each in partitions])
+
+
+async def cancel(history: History, partitions: Iterable[Partition]) -> None:
+    """Cancel the reassignments of these partitions, in one request."""
+    await reassign(history, [(each, None) for each in partitions])
+
+
 # -- random steps ------------------------------------------------------------------------------------------------
 
 
 def _any_proposals(history: History) -> list[Partition]:
     """Return random new states for some partitions of one leader."""
     led = [each for each in history.partitions() if each.state.leader in history.own.broker_ids]
-    leaders = [each.state.leader for each in history.some(led, 1)]
+    leaders = [each.state.leader for each in history.some(led, 1)]  # One leader, or none if nothing is led.
     proposals = []
     for each in history.some([each for each in led if each.state.leader in leaders], 3):
         isr = history.shuffled([*leaders, *history.some(online_replicas(history, each.state), 4)])
@@ -152,6 +172,7 @@ def _any_proposals(history: History) -> list[Partition]:
 
 
 async def any_isr_change(history: History) -> None:
+    """Let a leader propose random ISRs for a few partitions, which may include inactive brokers."""
     if proposals := _any_proposals(history):
         await alter(history, proposals[0].state.leader, _with_unknown(history, proposals))
 
@@ -160,7 +181,8 @@ async def any_invalid_isr_change(history: History) -> None:
     """Send AlterPartition with one mistake, which concerns one partition or one broker."""
     if not (proposals := _any_proposals(history)):
         return
-    state = proposals[0].state
+    spoiled, *unspoiled = proposals
+    state = spoiled.state
     non_replicas = [each for each in history.own.broker_ids if each not in state.replicas]
     followers = tuple(each for each in online_replicas(history, state) if each != state.leader)
     other = history.rng.choice([*followers, *non_replicas] or [state.leader])
@@ -175,26 +197,33 @@ async def any_invalid_isr_change(history: History) -> None:
         replace(state, isr=(*state.isr, state.leader)),
         replace(state, isr=(state.leader,), leader_recovery_state=LeaderRecoveryState.RECOVERING.value),
     ]
+    full_isr = (state.leader, *followers)
+    # Each variant has the proposed state, the sender, and the broker whose epoch is outdated.
     variants: list[tuple[PartitionRegistration, int, int | None]] = [
         *((each, state.leader, None) for each in wrong_states),
         (state, other, None),
         (state, state.leader, state.leader),
-        (replace(state, isr=(state.leader, *followers)), state.leader, (state.leader, *followers)[-1]),
+        (replace(state, isr=full_isr), state.leader, full_isr[-1]),
     ]
+    assert len(variants) == ISR_MISTAKES
     wrong, sender, stale_broker = history.deal("ISR", variants)
-    await alter(history, sender, history.shuffled([proposals[0]._replace(state=wrong), *proposals[1:]]), stale_broker)
+    await alter(history, sender, history.shuffled([spoiled._replace(state=wrong), *unspoiled]), stale_broker)
 
 
 async def any_catch_up(history: History) -> None:
+    """Bring the active replicas of a few partitions into the ISR, which also completes reassignments."""
     await catch_up(history, history.some(history.partitions(), 6))
 
 
 async def any_election(history: History) -> None:
+    """Ask for preferred or unclean elections of a few partitions, and rarely for an unknown type of election."""
     election_type = history.deal("election", [*ElectionType] * 4 + [UNKNOWN_ELECTION_TYPE])
     await elect(history, _with_unknown(history, history.some(history.partitions(), 6)), election_type)
 
 
 async def any_reassignment(history: History) -> None:
+    """Reassign a few partitions to random, reordered, fewer, unchanged or invalid replicas."""
+
     def target(state: PartitionRegistration) -> list[int]:
         anywhere, first = history.some(history.own.broker_ids, 4), state.replicas[0]
         invalid = history.rng.choice([[], [first, first], [first, history.own.unknown_broker_id]])
@@ -206,11 +235,13 @@ async def any_reassignment(history: History) -> None:
 
 
 async def any_cancellation(history: History) -> None:
+    """Cancel a few reassignments, and sometimes one that is not running."""
     moving = [each for each in history.partitions() if each.state.is_reassigning or history.chance(0.1)]
-    await reassign(history, [(each, None) for each in history.some(moving, 3)])
+    await cancel(history, history.some(moving, 3))
 
 
 async def any_listing(history: History) -> None:
+    """List the reassignments of some partitions, or of the whole cluster."""
     numbers = _by_topic((each, each.number) for each in _with_unknown(history, history.some(history.partitions(), 9)))
     named = [listing.ListPartitionReassignmentsTopics(topic.name, entries) for topic, entries in numbers]
     topics = history.deal("listing", [named, None])

@@ -41,6 +41,7 @@ EVERYTHING: Final[Mapping[Action, int]] = {
     access.any_quota_change: 1,
     access.any_credential_change: 1,
 }
+"""All steps, with their weights."""
 
 
 async def wander(history: History, count: int, weights: Mapping[Action, int] = EVERYTHING) -> None:

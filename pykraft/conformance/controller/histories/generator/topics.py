@@ -38,6 +38,7 @@ def assigned(name: str, replicas: Sequence[Sequence[int]], settings: Mapping[str
 
 
 async def send_creation(history: History, topics: list[CreatableTopic], *, validate_only: bool = False) -> None:
+    """Send CreateTopics, unless it needs ValidateOnly and the controller has no version with that field."""
     oldest = VALIDATES_SINCE_VERSION if validate_only else 0
     version = history.version(ApiKey.CREATE_TOPICS, oldest)
     if topics and version >= oldest:
@@ -99,8 +100,8 @@ def invalid_variants(history: History, name: str) -> list[list[CreatableTopic]]:
         assigned(name, [[first]], settings | {configs.MIN_ISR: configs.INVALID_VALUE}),
         assigned(name, [[first]], settings | {configs.UNKNOWN_KEY: "1"}),
         replace(valid, configs=[*valid.configs, CreatableTopicConfig(configs.MIN_ISR, None)]),
-        replace(valid, assignments=valid.assignments[:1] * 2),
-        replace(valid, num_partitions=2),
+        replace(valid, assignments=valid.assignments[:1] * 2),  # Partition 0 is assigned twice.
+        replace(valid, num_partitions=2),  # Assignments and counts exclude each other.
         replace(valid, replication_factor=1),
         replace(valid, assignments=[], num_partitions=0, replication_factor=1),
         replace(valid, assignments=[], num_partitions=1, replication_factor=0),
@@ -111,6 +112,7 @@ def invalid_variants(history: History, name: str) -> list[list[CreatableTopic]]:
 
 
 async def add_partition(history: History, name: str, replicas: list[int]) -> None:
+    """Add one partition with these replicas to a topic."""
     entry = CreatePartitionsTopic(name, len(history.partitions(name)) + 1, [CreatePartitionsAssignment(replicas)])
     await history.send(CreatePartitionsRequestData([entry], TIMEOUT_MS))
 
@@ -119,23 +121,24 @@ async def add_partition(history: History, name: str, replicas: list[int]) -> Non
 
 
 async def any_added_partitions(history: History) -> None:
-    names = history.some([topic.name for topic in history.topics()] + history.free_names()[:1], 3)
+    """Send CreatePartitions for a few topics, with a mistake in about half of the entries."""
     entries = []
-    for name in names:
+    for name in history.some(history.names_and_an_unknown(), 3):
         existing = history.partitions(name)
         factors = {len(each.state.replicas) for each in existing} or {1}
         if len(factors) > 1 or len(existing) >= PARTITIONS_MAX:
             continue  # Kafka would take the replication factor from an arbitrary partition.
         factor = factors.pop()
         first, second = (history.shuffled(history.own.broker_ids)[:factor] for _ in range(2))
+        # Each variant has the increase of the partition count, and the replicas of the new partitions.
         valid = [(1, [first]), (2, [first, second])]
         invalid = [
             (0, []),
             (-1, []),
-            (2, [first]),
-            (2, [first, second[1:]]),
+            (2, [first]),  # An assignment is missing.
+            (2, [first, second[1:]]),  # A replica is missing.
             (2, [first, [*second[1:], history.own.unknown_broker_id]]),
-            (1, [[first[0]] * max(2, factor)]),
+            (1, [[first[0]] * max(2, factor)]),  # A replica is repeated.
         ]
         more, replicas = history.deal("partitions", valid * 3 + invalid)
         assignments = [CreatePartitionsAssignment(each) for each in replicas]
@@ -146,18 +149,20 @@ async def any_added_partitions(history: History) -> None:
 
 
 async def any_creation(history: History) -> None:
+    """Create or validate a few topics, whose names may be taken. One of them is sometimes invalid."""
     if len(history.topics()) >= TOPICS_MAX:
         await any_deletion(history)
     # Kafka does not compare the names of one request with each other, so they must not collide.
     first, *others = {unified(name): name for name in history.some(history.own.topics, 3)}.values()
     topics = [any_topic(history, name) for name in (first, *others)]
     if history.chance(0.3):
-        topics[:1] = history.deal("topic", invalid_variants(history, first))
+        topics[:1] = history.deal("topic", invalid_variants(history, first))  # Replaces the valid entry of `first`.
     validate_only = history.deal("validate topics", [True, False, False, False])
     await send_creation(history, history.shuffled(topics), validate_only=validate_only)
 
 
 async def any_deletion(history: History) -> None:
+    """Delete one or two topics, sometimes together with one that does not exist."""
     existing = history.some([topic.name for topic in history.topics()], 2)
     unknown = history.some(history.free_names(), 1) if history.chance(0.3) else []
     await delete(history, *history.shuffled(existing + unknown))
