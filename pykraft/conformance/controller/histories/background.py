@@ -87,7 +87,7 @@ class Background:
     def is_shared(self, subject: Subject) -> bool:
         """Return whether the controller has placed a partition on a broker that is not the history's own."""
         own, state = self._step.own, self._step.after.partitions.get(subject)
-        if state is None or subject.key[0] != own.placed_topic:
+        if state is None or subject.topic != own.placed_topic:
             return False
         return not set(state.replicas) <= set(own.broker_ids)
 

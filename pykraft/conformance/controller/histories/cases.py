@@ -45,6 +45,7 @@ async def _outcome(controller: Controller) -> Outcome:
 
 
 async def _report(case_id: str, api: int, controller: Controller) -> None:
+    """Give a case its verdict from the shared outcome. Raises FailedError, SkippedError."""
     outcome = await _outcome(controller)
     if finding := outcome.confirmed.get(case_id):
         controller.traffic.include(finding.traffic)
@@ -107,6 +108,7 @@ def _title_and_rule(operation: Operation, aspect: Aspect) -> tuple[str, str]:
 
 
 def _add_cases() -> None:
+    """Add a case for each invariant, for the failover, and for each aspect of each kind of step."""
     for each in INVARIANTS:
         _add(each.id, Level.MUST, each.title, ApiKey.CREATE_TOPICS, rule=each.rule, source=each.source)
     _add(

@@ -26,6 +26,7 @@ from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, Dele
 
 
 def _removals(own: Resources, sent_apis: Collection[int]) -> Iterator[Message]:
+    """Yield the requests that remove a history's broker configs, ACLs, quotas and credentials, if it can have any."""
     if ApiKey.INCREMENTAL_ALTER_CONFIGS in sent_apis:
         deletions = [incremental.AlterableConfig(key, OpType.DELETE.value, None) for key in VALUES[ResourceType.BROKER]]
         resources = [incremental.AlterConfigsResource(*each, deletions) for each in own.broker_resources]

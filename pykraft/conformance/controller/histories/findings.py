@@ -107,7 +107,7 @@ def _context(before: State, subjects: Iterable[Subject]) -> Iterator[str]:
     for subject in subjects:
         shown.append(subject)
         if subject.kind == "partition":
-            shown.append(topic_configs(subject.key[0]))
+            shown.append(topic_configs(subject.topic))
     if any(each.kind in ("broker", "topic", "partition") for each in shown):
         shown += (each for each in before.facts if each.kind == "broker")
     return (f"before: {each}: {_described(before.facts.get(each))}" for each in dict.fromkeys(shown))
@@ -116,10 +116,9 @@ def _context(before: State, subjects: Iterable[Subject]) -> Iterator[str]:
 def failure_of(checks: Sequence[Check], before: State, *circumstances: str) -> FailedError:
     """Build the error that shows failed checks, with lines that say where they failed, and with the earlier state."""
     checks = checks[:ROWS_MAX]
-    rows = [
-        Comparison(e.field, text(e.expected, e.field), text(e.actual, e.field), part=_short(str(e.subject)))
-        for e in checks
-    ]
+    rows = []
+    for subject, name, expected, actual, _ in checks:
+        rows.append(Comparison(name, text(expected, name), text(actual, name), part=_short(str(subject))))
     failure = FailedError(rows[0].expected, rows[0].actual, rows=list(dict.fromkeys(rows)))
     failure.circumstances = _short("\n".join([*circumstances, *_context(before, (each.subject for each in checks))]))
     return failure

@@ -37,14 +37,19 @@ INVARIANTS: Final[list[Invariant]] = []
 
 
 def _invariant(case_id: str, title: str, rule: str, source: str) -> Callable[[Callable[[Step], Iterable[Check]]], None]:
+    """Return a decorator that adds a function to INVARIANTS. `rule` says what that function checks."""
     return lambda checks: INVARIANTS.append(Invariant(case_id, title, rule, source, checks))
 
 
 def _elections(step: Step) -> Iterator[tuple[Subject, PartitionRegistration, PartitionRegistration]]:
-    return ((key, old, new) for key, old, new in step.partition_changes if new.leader not in (NO_LEADER, old.leader))
+    """Yield each partition that has got a new leader, with its old and its new state."""
+    for subject, old, new in step.partition_changes:
+        if new.leader not in (NO_LEADER, old.leader):
+            yield subject, old, new
 
 
 def _is_cancelled(step: Step, subject: Subject) -> bool:
+    """Return whether the step's request asks to cancel the reassignment of a partition."""
     return step.api is ApiKey.ALTER_PARTITION_REASSIGNMENTS and any(
         (topic.name, each.partition_index) == subject.key and each.replicas is None
         for topic in step.request.topics
@@ -58,6 +63,7 @@ def _is_unclean(step: Step, old: PartitionRegistration, new: PartitionRegistrati
 
 
 def _restarts_uncleanly(step: Step) -> bool:
+    """Return whether the step registers a new incarnation that does not prove a clean shutdown."""
     if step.api is not ApiKey.BROKER_REGISTRATION or step.response.error_code:
         return False
     old, request = step.broker, step.request
@@ -101,7 +107,7 @@ def _elections_are_clean(step: Step) -> Iterator[Check]:
     for subject, old, new in _elections(step):
         in_sync = set(old.isr + old.elr) - ({step.request.broker_id} if _restarts_uncleanly(step) else set())
         is_last_resort = not in_sync and new.leader in old.last_known_elr
-        is_allowed = is_requested or is_last_resort or step.may_elect_uncleanly(subject.key[0])
+        is_allowed = is_requested or is_last_resort or step.may_elect_uncleanly(subject.topic)
         is_needed = not any(step.after.can_lead(new, each) for each in set(old.isr or old.elr) - step.shutting_down)
         holds = not _is_unclean(step, old, new) or (is_allowed and is_needed)
         yield Check(subject, "leader", one_of(*sorted(in_sync), NO_LEADER), new.leader, holds)
@@ -140,7 +146,8 @@ def _partitions_get_leaders(step: Step) -> Iterator[Check]:
     if step.broker is not None and step.broker.fenced and step.after.is_active(step.broker.id):
         concerned |= step.after.hosted_by(step.broker.id)
     for subject, new in concerned.items():
-        able = [e for e in new.isr or new.elr if step.after.can_lead(new, e) and e not in step.shutting_down]
+        candidates = new.isr or new.elr
+        able = [each for each in candidates if step.after.can_lead(new, each) and each not in step.shutting_down]
         if able:
             yield Check(subject, "leader", one_of(*able), new.leader, new.leader != NO_LEADER)
 
@@ -170,7 +177,9 @@ def _partitions_are_consistent(step: Step) -> Iterator[Check]:
     "ReplicationControlManager.generateLeaderAndIsrUpdates",
 )
 def _isrs_change_for_a_reason(step: Step) -> Iterator[Check]:
-    for subject, old, new in step.partition_changes if step.api is not ApiKey.ALTER_PARTITION else ():
+    if step.api is ApiKey.ALTER_PARTITION:
+        return
+    for subject, old, new in step.partition_changes:
         if not (_is_cancelled(step, subject) and set(old.isr) <= set(old.adding_replicas)):
             yield same(subject, "added to the ISR", set(), set(new.isr) - {*old.isr, new.leader})
             removed = set(old.isr) - set(new.isr) - step.shutting_down
@@ -194,7 +203,8 @@ def _reassignments_end_in_sync(step: Step) -> Iterator[Check]:
                 has_data = not set(old.isr).isdisjoint(new.replicas)
                 yield Check(subject, "replicas", "at least one that was in sync", new.replicas, has_data)
         elif old.is_reassigning and not new.is_reassigning:
-            yield from has(subject, new, replicas=tuple(e for e in old.replicas if e not in old.removing_replicas))
+            target = tuple(each for each in old.replicas if each not in old.removing_replicas)
+            yield from has(subject, new, replicas=target)
             lagging = set(old.adding_replicas) - {*new.isr, *old.removing_replicas}
             yield same(subject, "added replicas that are out of sync", set(), lagging)
         else:
@@ -246,9 +256,8 @@ def _eligible_leaders_are_complete(step: Step) -> Iterator[Check]:
         old = step.before.partitions.get(subject)
         if old is None or not (old.elr or new.elr):
             continue
-        earlier, minimum = (
-            each.image.topic_configs(subject.key[0]).get(MIN_ISR, "") for each in (step.before, step.after)
-        )
+        earlier = step.before.image.topic_configs(subject.topic).get(MIN_ISR, "")
+        minimum = step.after.image.topic_configs(subject.topic).get(MIN_ISR, "")
         if (old.isr, old.elr) != (new.isr, new.elr):
             allowed = set(old.isr + old.elr) - set(new.isr)
             yield same(subject, "eligible leaders that cannot be", set(), set(new.elr) - allowed)

@@ -29,6 +29,7 @@ BY_SETTINGS: Final = frozenset(
 
 
 def _decisions(entries: Sequence[Entry]) -> Iterator[Check]:
+    """Check that each entry has a result, that invalid entries are rejected, and that valid ones are accepted."""
     for entry in entries:
         if entry.code is None:
             yield Check(entry.subject, "response", "a result", "none", holds=False)
@@ -39,6 +40,7 @@ def _decisions(entries: Sequence[Entry]) -> Iterator[Check]:
 
 
 def _restraint(step: Step, applied: Sequence[Entry]) -> Iterator[Check]:
+    """Check that nothing has changed outside the scope of the applied entries."""
     scope = scope_of(applied)
     others = [each for each in step.changed if each not in scope]
     for subject in others:
@@ -61,8 +63,13 @@ def _failed_checks(step: Step, entries: Sequence[Entry], prediction: Prediction 
         Aspect.LIKE_KAFKA: () if prediction is None or any(is_refused) else prediction.checks(step, entries),
     }
     checks = {operation.case_id(aspect): list(by_aspect[aspect]) for aspect in operation.aspects}
-    checks |= {each.id: list(each.checks(step)) for each in INVARIANTS}
-    return {case_id: [each for each in made if not each.holds] for case_id, made in checks.items() if made}
+    for invariant in INVARIANTS:
+        checks[invariant.id] = list(invariant.checks(step))
+    failed = {}
+    for case_id, made in checks.items():
+        if made:  # A case without any checks does not apply to the step, and so has not passed it either.
+            failed[case_id] = [each for each in made if not each.holds]
+    return failed
 
 
 def judge(step: Step, entries: Sequence[Entry], prediction: Prediction | None) -> dict[str, list[Check]]:

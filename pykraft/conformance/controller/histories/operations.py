@@ -44,6 +44,7 @@ class Operation(NamedTuple):
     aspects: Sequence[Aspect] = tuple(Aspect)
 
     def case_id(self, aspect: Aspect) -> str:
+        """Return the id of the case that checks one aspect of this kind of step."""
         return f"C-GEN-{self.number}{aspect.value}"
 
 
@@ -316,5 +317,6 @@ OPERATIONS: Final = (
 
 
 def operation_of(step: Step, entries: Sequence[Entry]) -> Operation:
+    """Return the kind of a step: the last of OPERATIONS that applies, since special kinds follow general ones."""
     api = step.api
     return next(each for each in reversed(OPERATIONS) if each.api is api and each.applies(step, entries))

@@ -98,6 +98,7 @@ def operate(ctx: OperationContext, request: Message, version: int) -> Controller
 
 @cache
 def _config(release: Release, *, is_unclean: bool, is_migrating: bool) -> ControllerConfig:
+    """Return the settings under which pykraft's operations predict a release."""
     properties = {
         "node.id": "0",
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -123,6 +124,20 @@ def _predicted(step: Step, ctx: OperationContext) -> Step:
     return dataclasses.replace(step, response=response, after=after, records=records)
 
 
+def _placement(step: Step, new: PartitionRegistration) -> dict[str, object]:
+    """Return the properties of a new partition that are the same for each of Kafka's random placements."""
+    registered = step.before.image.brokers
+    brokers = [registered[each] for each in new.replicas if each in registered]
+    leaving = {each.id for each in brokers if each.in_controlled_shutdown and not each.fenced}
+    return {
+        "replicas": len(new.replicas),
+        "racks": len({each.rack for each in brokers}),
+        "the first replica leads": new.leader == new.preferred_replica,
+        "all active replicas are in sync": set(new.isr) == set(filter(step.before.is_active, new.replicas)),
+        "replicas in controlled shutdown": leaving,
+    }
+
+
 def _comparable(step: Step, subject: Subject) -> object:
     """Return a subject's new value, without random ids and placements, the order of sets, and the size of epochs."""
     old, new = step.before.facts.get(subject), step.after.facts.get(subject)
@@ -131,15 +146,8 @@ def _comparable(step: Step, subject: Subject) -> object:
         del fields["registration_offset"]
         return fields | {"epoch": "the same" if old and old.epoch == new.epoch else "a new one"}
     if isinstance(new, PartitionRegistration):
-        if old is None and subject.key[0] == step.own.placed_topic:
-            brokers = [each for each in map(step.before.image.brokers.get, new.replicas) if each is not None]
-            return {
-                "replicas": len(new.replicas),
-                "racks": len({each.rack for each in brokers}),
-                "the first replica leads": new.leader == new.preferred_replica,
-                "all active replicas are in sync": set(new.isr) == set(filter(step.before.is_active, new.replicas)),
-                "replicas in controlled shutdown": {e.id for e in brokers if e.in_controlled_shutdown and not e.fenced},
-            }
+        if old is None and subject.topic == step.own.placed_topic:
+            return _placement(step, new)
         fields = asdict(new) | {name: set(getattr(new, name)) for name in _UNORDERED}
         for name in ("leader_epoch", "partition_epoch") if old else ():
             fields[name] = "the same" if fields[name] == getattr(old, name) else "a new one"
@@ -159,6 +167,7 @@ def _reported(step: Step, result: Any) -> dict[str, object]:
 
 
 def _compare(expected: Step, step: Step, entries: Sequence[Entry]) -> Iterator[Check]:
+    """Compare the results and the next state of an actual step with those of the predicted one."""
     for wanted, found in zip(entries_of(expected), entries, strict=True):
         yield same(found.subject, "errorCode", wanted.code, found.code)
         if wanted.code == found.code == ErrorCode.NONE and not getattr(found.result, "topic_config_error_code", 0):

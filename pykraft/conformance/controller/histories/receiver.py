@@ -122,13 +122,16 @@ class JudgingReceiver:
 
     @property
     def image(self) -> MetadataImage:
+        """The history's part of the metadata, as of the last read of the log."""
         return self.state.image
 
     @property
     def has_unsettled_request(self) -> bool:
+        """Whether a request without a definite result may still take effect."""
         return bool(self._unsettled)
 
     def versions(self, key: int) -> Sequence[int]:
+        """Return the versions among which the history may choose, or none if it must do without the API."""
         shared = self._shared
         # `send` drops the requests of other refused APIs, so that a repetition makes the same random choices.
         keeps_topics = key == ApiKey.DELETE_TOPICS and key in shared.outcome.refusals
@@ -163,6 +166,7 @@ class JudgingReceiver:
         await self.catch_up()
 
     async def outwait_session(self, broker_id: int) -> bool:
+        """Pause for one broker session. Return False instead if that is too long, or has happened too often."""
         session_s = self._shared.session_s
         if self._session_waits == SESSION_WAITS_MAX or session_s > AWAITED_SESSION_S_MAX:
             return False
@@ -295,6 +299,7 @@ class JudgingReceiver:
         return any(self._heard_s.get(each, silent_since_s) <= silent_since_s for each in broker_ids)
 
     def _rated(self, step: Step, failed: _Verdicts) -> _Rated:
+        """Return the certainty of each failed case, with the checks that establish it."""
         if not failed:
             return {}
         blame = Blame(step, entries_of(step), self._unreliable)

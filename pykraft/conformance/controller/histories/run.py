@@ -61,6 +61,7 @@ class _Round:
         self._waiting: list[JudgingReceiver] = []
 
     async def run(self, time_s: float) -> list[Finding]:
+        """Play the histories for at most `time_s` seconds, and return their findings."""
         with trio.move_on_after(time_s) as limit:
             async with trio.open_nursery() as nursery:
                 for name in self._is_ready:
@@ -72,6 +73,7 @@ class _Round:
         return [finding for each in self._receivers for finding in each.findings]
 
     async def _take_turns(self, name: str, task_status: trio.TaskStatus[None]) -> None:
+        """Run a history when its turn comes. An error ends it, and keeps the later histories from starting."""
         shared = self._shared
         await shared.turn.acquire()
         task_status.started()
@@ -88,6 +90,7 @@ class _Round:
                 shared.turn.release()
 
     async def _run_history(self, name: str) -> None:
+        """Give a history its own client, broker ids and names, play it, and clean up even after a cancellation."""
         controller = self._shared.controller
         client = await Controller.find(replace(controller.settings, seed=controller.random.getrandbits(64)))
         async with client.case():
@@ -109,6 +112,7 @@ class _Round:
                     await clean_up(client, own, receiver.sent_apis)
 
     async def _play(self, receiver: JudgingReceiver) -> None:
+        """Start the history's brokers, and play its opening and its random steps."""
         history = receiver.history
         await receiver.catch_up()
         await revive_all(history)
@@ -121,6 +125,7 @@ class _Round:
         await wander(history, RANDOM_STEPS)
 
     async def _await_failover(self, receiver: JudgingReceiver) -> None:
+        """Pause a history until the shared failover is over, and check that its resources have survived."""
         async with receiver.paused():
             before = receiver.state
             self._waiting.append(receiver)
@@ -134,6 +139,7 @@ class _Round:
             self._shared.outcome.passed_steps[FAILOVER] += 1
 
     async def _fail_over(self) -> None:
+        """Depose the leader once every history has paused or ended, and then let them go on."""
         for is_ready in self._is_ready.values():
             await is_ready.wait()
         shared = self._shared

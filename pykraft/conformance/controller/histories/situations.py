@@ -36,6 +36,7 @@ def _changes(condition: Callable[[Any, Any], object]) -> Callable[[Step, Sequenc
 
 
 def _has_problem(problem: str) -> Callable[[Step, Sequence[Entry]], bool]:
+    """Build the test for a step with an entry that a contract rejects with this description."""
     return lambda _, entries: any(each.problem == problem for each in entries)
 
 
@@ -52,11 +53,13 @@ def _hosted(step: Step) -> Iterable[PartitionRegistration]:
 
 
 def _last_leader_restarts(step: Step, _: Sequence[Entry]) -> bool:
+    """Return whether a partition's last leader and only eligible replica registers after an unclean shutdown."""
     is_unclean = step.broker is not None and step.broker.epoch != step.request.previous_broker_epoch
     return is_unclean and any(each.elr == each.last_known_elr == (step.request.broker_id,) for each in _hosted(step))
 
 
 def _only_kept_replica_lags(old: PartitionRegistration, new: PartitionRegistration) -> bool:
+    """Return whether a reassignment's added replicas are in sync, while one that it keeps is not."""
     kept = set(old.replicas) - {*old.adding_replicas, *old.removing_replicas}
     return bool(old.adding_replicas) and set(old.adding_replicas) <= set(new.isr) and not kept <= set(new.isr)
 
@@ -88,7 +91,9 @@ def _changes_nothing(step: Step, _: Sequence[Entry]) -> bool:
 
 
 _PARTLY_REJECTED: Final = (183, 203, 233, 253, 283, 293, 313, 353, 373, 383)
+"""The numbers of the "changes nothing else" cases that should see a request with accepted and rejected entries."""
 _VALIDATED: Final = (283, 293, 313, 333, 373)
+"""The numbers of the "changes nothing else" cases whose API has ValidateOnly."""
 SITUATIONS: Final = (
     Situation(
         "C-GEN-03", "the election of an eligible leader", _changes(lambda old, new: new.leader in old.elr), _has_elr

@@ -21,6 +21,12 @@ class Subject(NamedTuple):
     kind: str
     key: Any
 
+    @property
+    def topic(self) -> str:
+        """The topic name of a subject that is a partition."""
+        name: str = self.key[0]
+        return name
+
     def __str__(self) -> str:
         if self.kind == "partition":
             return "partition {}-{}".format(*self.key)
@@ -30,6 +36,7 @@ class Subject(NamedTuple):
 
 
 def topic_configs(name: str) -> Subject:
+    """Return the subject that stands for all configs of a topic."""
     return Subject("configs", ConfigResource(ResourceType.TOPIC, name))
 
 
@@ -71,25 +78,27 @@ class State:
 
     def __init__(self, image: MetadataImage, own: Resources) -> None:
         self.image = image
-        self.partitions: dict[Subject, PartitionRegistration] = {
-            Subject("partition", (name, number)): state
-            for name, topic in image.topics_by_name.items()
-            for number, state in topic.partitions.items()
-        }
+        self.partitions: dict[Subject, PartitionRegistration] = {}
+        self.facts: dict[Subject, Any] = {}
+        for broker_id in own.broker_ids:
+            if broker_id in image.brokers:
+                self.facts[Subject("broker", broker_id)] = image.brokers[broker_id]
+        for name, topic in image.topics_by_name.items():
+            self.facts[Subject("topic", name)] = topic.id
+            for number, state in topic.partitions.items():
+                self.partitions[Subject("partition", (name, number))] = state
+        self.facts |= self.partitions
         broker_names = set(map(str, own.broker_ids))
-        self.facts: dict[Subject, Any] = {
-            **{Subject("broker", each): image.brokers[each] for each in own.broker_ids if each in image.brokers},
-            **{Subject("topic", name): topic.id for name, topic in image.topics_by_name.items()},
-            **self.partitions,
-            **{
-                Subject("configs", resource): configs
-                for resource, configs in image.configs.items()
-                if configs and (resource.type != ResourceType.BROKER or resource.name in broker_names)
-            },
-            **{Subject("ACL", acl): count for acl, count in Counter(image.acls.values()).items()},
-            **{Subject("quotas", entity): quotas for entity, quotas in image.client_quotas.items() if quotas},
-            **{Subject("credential", key): credential for key, credential in image.scram.items()},
-        }
+        for resource, configs in image.configs.items():
+            if configs and (resource.type != ResourceType.BROKER or resource.name in broker_names):
+                self.facts[Subject("configs", resource)] = configs
+        for acl, copies in Counter(image.acls.values()).items():
+            self.facts[Subject("ACL", acl)] = copies
+        for entity, quotas in image.client_quotas.items():
+            if quotas:
+                self.facts[Subject("quotas", entity)] = quotas
+        for key, credential in image.scram.items():
+            self.facts[Subject("credential", key)] = credential
 
     def differences(self, other: State) -> list[Subject]:
         """Return the subjects whose values differ, or that only one of the states has."""
@@ -108,6 +117,7 @@ class State:
         return broker.has_online_directory(partition.directory(broker_id))
 
     def can_lead(self, partition: PartitionRegistration, broker_id: int) -> bool:
+        """Return whether a broker is active and its replica is online, whether or not that replica is in sync."""
         return self.is_active(broker_id) and self.is_online(partition, broker_id)
 
     def hosted_by(self, broker_id: int) -> dict[Subject, PartitionRegistration]:
@@ -116,7 +126,7 @@ class State:
 
     def of_topic(self, name: str) -> set[Subject]:
         """Return the subjects of a topic's partitions."""
-        return {each for each in self.partitions if each.key[0] == name}
+        return {each for each in self.partitions if each.topic == name}
 
     def name_of(self, topic_id: Uuid) -> str:
         """Return the name of a topic, or its id as text if there is no such topic."""

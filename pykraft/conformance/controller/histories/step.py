@@ -41,10 +41,12 @@ class Step:
 
     @property
     def api(self) -> ApiKey:
+        """The API of the request."""
         return ApiKey(self.request.API_KEY)
 
     @property
     def validates_only(self) -> bool:
+        """Whether the request has ValidateOnly, so that it must change nothing."""
         return getattr(self.request, "validate_only", False)
 
     @property
@@ -65,6 +67,7 @@ class Step:
 
     @cached_property
     def changed(self) -> list[Subject]:
+        """The subjects that were created, changed or removed during the step."""
         return self.before.differences(self.after)
 
     @cached_property
@@ -110,9 +113,13 @@ def has(subject: Subject, value: Any, **wanted: object) -> Iterator[Check]:
         yield same(subject, field, expected, set(actual) if isinstance(expected, set) else actual)
 
 
+def _as_fields(value: object) -> object:
+    return msgspec.structs.asdict(value) if isinstance(value, msgspec.Struct) else value
+
+
 def same_fields(subject: Subject, expected: object, actual: object) -> Iterator[Check]:
     """Compare two values of a subject, field by field if both have fields."""
-    wanted, found = (msgspec.structs.asdict(e) if isinstance(e, msgspec.Struct) else e for e in (expected, actual))
+    wanted, found = _as_fields(expected), _as_fields(actual)
     if expected != actual and isinstance(wanted, Mapping) and isinstance(found, Mapping):
         yield from (same(subject, key, wanted.get(key), found.get(key)) for key in {**wanted, **found})
     else:

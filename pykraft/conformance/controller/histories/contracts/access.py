@@ -29,20 +29,34 @@ from pykraft.image.model import (
 _ACL_FIELDS: Final = Acl.__struct_fields__
 
 
+def _acl_values(entry: Any) -> tuple[Any, ...]:
+    """Return the leading fields of a creation or a filter, which are those of an `Acl` under other names."""
+    return astuple(entry)[: len(_ACL_FIELDS)]
+
+
+def _deleted_acl(match: Any) -> Subject:
+    """Return the subject of an ACL that a DeleteAcls response lists."""
+    return Subject("ACL", Acl(*(getattr(match, name) for name in _ACL_FIELDS)))
+
+
 def acl_creations(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each ACL of CreateAcls. The log must have it once, however often it was requested."""
+
     def effects(subject: Subject) -> Iterator[Check]:
         yield same(subject, "copies in the log", 1, step.after.facts.get(subject, 0))
 
     results = dict(enumerate(listed(step, "results")))
     for index, creation in enumerate(step.request.creations):
-        subject = Subject("ACL", Acl(*astuple(creation)[: len(_ACL_FIELDS)]))
+        subject = Subject("ACL", Acl(*_acl_values(creation)))
         is_misnamed = creation.resource_type == AclResourceType.CLUSTER
-        yield Entry(subject, result_for(step, results, index), None, partial(effects, subject), (), is_misnamed)
+        yield Entry(subject, result_for(step, results, index), None, partial(effects, subject), is_optional=is_misnamed)
 
 
 def acl_deletions(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each filter of DeleteAcls, which must delete and list exactly the ACLs that match it."""
+
     def effects(matching: list[Subject], result: Any) -> Iterator[Check]:
-        named = [Subject("ACL", Acl(*(getattr(each, name) for name in _ACL_FIELDS))) for each in result.matching_acls]
+        named = [_deleted_acl(each) for each in result.matching_acls]
         for subject in dict.fromkeys(matching + named):
             yield same(subject, "is in the response", subject in matching, subject in named)
         for subject in matching:
@@ -50,30 +64,38 @@ def acl_deletions(step: Step) -> Iterator[Entry]:
 
     results = dict(enumerate(listed(step, "filter_results")))
     for index, entry in enumerate(step.request.filters):
-        acl_filter, result = AclFilter(*astuple(entry)[: len(_ACL_FIELDS)]), result_for(step, results, index)
+        acl_filter, result = AclFilter(*_acl_values(entry)), result_for(step, results, index)
         matching = [Subject("ACL", each) for each in step.before.image.acls.values() if acl_filter.matches(each)]
         yield Entry(Subject("filter", index), result, None, partial(effects, matching, result), matching)
 
 
 def quota_changes(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each entity of AlterClientQuotas. A value such as 0 may be accepted or rejected."""
+
     def subject_of(entry: Any) -> Subject:
         return Subject("quotas", tuple(sorted({each.entity_type: each.entity_name for each in entry.entity}.items())))
 
     def effects(subject: Subject, changes: Sequence[Any]) -> Iterator[Check]:
-        values = step.before.facts.get(subject, {}) | {e.key: None if e.remove else e.value for e in changes}
-        wanted = {key: value for key, value in values.items() if value is not None}
+        wanted = dict(step.before.facts.get(subject, {}))
+        for change in changes:
+            if change.remove:
+                wanted.pop(change.key, None)
+            else:
+                wanted[change.key] = change.value
         return same_fields(subject, wanted, step.after.facts.get(subject, {}))
 
     results = {subject_of(each): each for each in listed(step, "entries")}
     for entry in step.request.entries:
         subject = subject_of(entry)
         problem = None if all(each.key in QUOTAS for each in entry.ops) else "the entity has no such quota"
-        is_doubtful = any(not each.remove and each.value not in QUOTAS.get(each.key, ()) for each in entry.ops)
+        has_odd_value = any(not each.remove and each.value not in QUOTAS.get(each.key, ()) for each in entry.ops)
         result = result_for(step, results, subject)
-        yield Entry(subject, result, problem, partial(effects, subject, entry.ops), is_optional=is_doubtful)
+        yield Entry(subject, result, problem, partial(effects, subject, entry.ops), is_optional=has_odd_value)
 
 
 def credential_changes(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each change of AlterUserScramCredentials. The changes of one user share a result."""
+
     def effects(subject: Subject, change: Any) -> Iterator[Check]:
         wanted = None
         if change in step.request.upsertions:
@@ -93,4 +115,6 @@ def credential_changes(step: Step) -> Iterator[Entry]:
             "the credential does not exist": change in step.request.deletions and subject not in step.before.facts,
         }
         result, is_optional = result_for(step, results, change.name), iterations > ITERATIONS_MAX
-        yield Entry(subject, result, first_problem(problems), partial(effects, subject, change), (), is_optional)
+        yield Entry(
+            subject, result, first_problem(problems), partial(effects, subject, change), is_optional=is_optional
+        )

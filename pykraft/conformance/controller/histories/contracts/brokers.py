@@ -37,11 +37,15 @@ def _has_left(step: Step, partitions: Iterable[Subject]) -> Iterator[Check]:
 
 
 def registration(step: Step) -> Iterator[Entry]:
+    """Yield the only entry of BrokerRegistration. A new incarnation must begin fenced, and lead no partition."""
     request, old, image = step.request, step.broker, step.before.image
     subject, hosted = Subject("broker", request.broker_id), step.before.hosted_by(request.broker_id)
     is_restart = old is not None and old.incarnation_id != request.incarnation_id
     has_directories = image.metadata_version.is_directory_assignment_supported
-    taken = {each for broker in image.brokers.values() if broker is not old for each in broker.directories}
+    taken: set[Uuid] = set()
+    for broker in image.brokers.values():
+        if broker is not old:
+            taken.update(broker.directories)
 
     def effects() -> Iterator[Check]:
         new = step.after.facts.get(subject)
@@ -66,10 +70,18 @@ def registration(step: Step) -> Iterator[Entry]:
     }
     has_bad_directories = has_directories and (not request.log_dirs or not taken.isdisjoint(request.log_dirs))
     must_wait = is_restart and step.response.error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION
-    yield Entry(subject, step.response, first_problem(problems), effects, hosted, must_wait or has_bad_directories)
+    yield Entry(
+        subject,
+        step.response,
+        first_problem(problems),
+        effects,
+        scope=hosted,
+        is_optional=must_wait or has_bad_directories,
+    )
 
 
 def heartbeat(step: Step) -> Iterator[Entry]:
+    """Yield the only entry of BrokerHeartbeat. Replicas that it makes unavailable must give up their leaderships."""
     request, response, old = step.request, step.response, step.broker
     subject, hosted = Subject("broker", request.broker_id), step.before.hosted_by(request.broker_id)
 
@@ -94,10 +106,11 @@ def heartbeat(step: Step) -> Iterator[Entry]:
 
     # Unfencing any broker is an occasion to elect leaders for all partitions that have none.
     leaderless = [key for key, each in step.before.partitions.items() if each.leader == NO_LEADER]
-    yield Entry(subject, response, stale_sender(step), effects, [*hosted, *leaderless])
+    yield Entry(subject, response, stale_sender(step), effects, scope=[*hosted, *leaderless])
 
 
 def unregistration(step: Step) -> Iterator[Entry]:
+    """Yield the only entry of UnregisterBroker, which may also change the broker's partitions."""
     subject, hosted = Subject("broker", step.request.broker_id), step.before.hosted_by(step.request.broker_id)
 
     def effects() -> Iterator[Check]:
@@ -108,15 +121,16 @@ def unregistration(step: Step) -> Iterator[Entry]:
 
 
 def directory_assignments(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each partition of AssignReplicasToDirs."""
     broker_id = step.request.broker_id
 
     def by_place(directories: Iterable[Any]) -> dict[tuple[Uuid, Uuid, int], Any]:
-        return {
-            (directory.id, topic.topic_id, partition.partition_index): partition
-            for directory in directories
-            for topic in directory.topics
-            for partition in topic.partitions
-        }
+        found = {}
+        for directory in directories:
+            for topic in directory.topics:
+                for partition in topic.partitions:
+                    found[directory.id, topic.topic_id, partition.partition_index] = partition
+        return found
 
     def effects(subject: Subject, directory: Uuid) -> Iterator[Check]:
         state = step.after.partitions.get(subject)
@@ -135,14 +149,16 @@ def directory_assignments(step: Step) -> Iterator[Entry]:
 
 
 def producer_ids(step: Step) -> Iterator[Entry]:
+    """Yield the only entry of AllocateProducerIds, whose block must be unused before and marked as used after."""
     subject, response = Subject("producer ids of broker", step.request.broker_id), step.response
 
     def effects() -> Iterator[Check]:
-        was_free, is_free = (each.image.producer_ids.next_producer_id for each in (step.before, step.after))
-        yield same(subject, "producerIdStart", above(max(was_free, 0) - 1), response.producer_id_start)
+        next_before = step.before.image.producer_ids.next_producer_id
+        next_after = step.after.image.producer_ids.next_producer_id
+        yield same(subject, "producerIdStart", above(max(next_before, 0) - 1), response.producer_id_start)
         yield same(subject, "producerIdLen", above(0), response.producer_id_len)
         last = response.producer_id_start + response.producer_id_len - 1
-        yield same(subject, "next producer id in the log", above(last), is_free)
+        yield same(subject, "next producer id in the log", above(last), next_after)
 
     is_active = step.before.is_active(step.request.broker_id)
     yield Entry(subject, response, stale_sender(step), effects, is_optional=not is_active)

@@ -33,27 +33,32 @@ _LIST_OPERATIONS: Final = (OpType.APPEND, OpType.SUBTRACT)
 
 
 def _operation(config: Any) -> int:
+    """Return the operation of a config entry, which is SET in the APIs that have no such field."""
     return getattr(config, "config_operation", OpType.SET)
 
 
 def _items(value: str | None) -> list[str]:
+    """Return the sorted items of a comma-separated list."""
     return sorted(filter(None, (value or "").split(",")))
 
 
 def config_problem(configs: Sequence[Any]) -> str | None:
     """Return which of the generator's mistakes the configs of a request have, if any."""
+    edited_as_lists = {each.name for each in configs if _operation(each) in _LIST_OPERATIONS}
     return first_problem(
         {
             "a config is unknown": any(each.name == UNKNOWN_KEY for each in configs),
             "a config has an invalid value": any(each.value == INVALID_VALUE for each in configs),
-            "a config is no list": any(_operation(e) in _LIST_OPERATIONS and e.name not in LISTS for e in configs),
+            "a config is no list": not edited_as_lists <= set(LISTS),
         }
     )
 
 
 def _effects(step: Step, subject: Subject, configs: Sequence[Any]) -> Iterator[Check]:
-    old, new = (each.facts.get(subject, {}) for each in (step.before, step.after))
-    written = {(e.resource_type, e.resource_name, e.name) for e in step.records if isinstance(e, ConfigRecord)}
+    """Check the configs that the request leaves out, and then those that it names."""
+    old, new = step.before.facts.get(subject, {}), step.after.facts.get(subject, {})
+    records = [each for each in step.records if isinstance(each, ConfigRecord)]
+    written = {(each.resource_type, each.resource_name, each.name) for each in records}
     for key in sorted((old.keys() | new.keys()) - {each.name for each in configs}):
         yield same(subject, key, None if step.api is ApiKey.ALTER_CONFIGS else old.get(key), new.get(key))
     for each in configs:
@@ -71,12 +76,13 @@ def _effects(step: Step, subject: Subject, configs: Sequence[Any]) -> Iterator[C
 
 
 def changes(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each resource. The two configs that govern elections may also change a topic's partitions."""
     results = {(each.resource_type, each.resource_name): each for each in listed(step, "responses")}
     for entry in step.request.resources:
         name, resource = entry.resource_name, ConfigResource(entry.resource_type, entry.resource_name)
         subject, partitions = Subject("configs", resource), step.before.of_topic(name)
         is_topic = resource.type == ResourceType.TOPIC
-        old, new = (each.facts.get(subject, {}) for each in (step.before, step.after))
+        old, new = step.before.facts.get(subject, {}), step.after.facts.get(subject, {})
         keys = {each.name for each in entry.configs} | (old.keys() - new.keys())
         yield Entry(
             subject,

@@ -29,11 +29,18 @@ class Entry:
 
     @property
     def code(self) -> int | None:
+        """The entry's error code, or None if the response has no result for it."""
         return None if self.result is None else int(self.result.error_code)
 
     @property
     def is_accepted(self) -> bool:
+        """Whether the response reports the entry as successful."""
         return self.code in self.success_codes
+
+
+def no_checks() -> Iterable[Check]:
+    """Stand in for the `effects` of an entry that has no defined result if a controller accepts it."""
+    return ()
 
 
 def applied_entries(step: Step, entries: Iterable[Entry]) -> list[Entry]:
@@ -62,6 +69,7 @@ def first_problem(problems: Mapping[str, object]) -> str | None:
 
 
 def stale_sender(step: Step) -> str | None:
+    """Return the problem of a request whose broker is not registered with the request's epoch, or else None."""
     is_current = step.broker is not None and step.broker.epoch == step.request.broker_epoch
     return None if is_current else "the broker epoch is not the registered one"
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from operator import attrgetter
 from typing import Any, Final
 
 from pykraft.conformance.case import one_of
@@ -11,6 +12,7 @@ from pykraft.conformance.controller.histories.contracts.entry import (
     Entry,
     first_problem,
     listed,
+    no_checks,
     replicas_problem,
     result_for,
     stale_sender,
@@ -28,7 +30,17 @@ from pykraft.protocol.errors import ErrorCode
 NO_PARTITION: Final = "the partition does not exist"
 
 
+def _by_partition(topics: Iterable[Any], name_of: Callable[[Any], str] = attrgetter("name")) -> dict[Subject, Any]:
+    """Return the partition entries of a request or response, by their subjects."""
+    found = {}
+    for topic in topics:
+        for partition in topic.partitions:
+            found[Subject("partition", (name_of(topic), partition.partition_index))] = partition
+    return found
+
+
 def _isr_problem(step: Step, old: PartitionRegistration, data: Any, isr: list[int]) -> str | None:
+    """Return why every controller must reject one partition of AlterPartition, if it must."""
     epochs = {each.id: each.epoch for each in step.before.image.brokers.values()}
     return stale_sender(step) or first_problem(
         {
@@ -50,12 +62,14 @@ def _isr_problem(step: Step, old: PartitionRegistration, data: Any, isr: list[in
 
 
 def isr_changes(step: Step) -> Iterator[Entry]:
-    def by_subject(topics: Iterable[Any]) -> dict[Subject, Any]:
-        return {
-            Subject("partition", (topic.topic_name or step.before.name_of(topic.topic_id), each.partition_index)): each
-            for topic in topics
-            for each in topic.partitions
-        }
+    """Yield an entry for each partition of AlterPartition.
+
+    If the new ISR completes a reassignment that removes the leader, the change succeeds although its result is an
+    error.
+    """
+
+    def name_of(topic: Any) -> str:
+        return topic.topic_name or step.before.name_of(topic.topic_id)
 
     def effects(subject: Subject, isr: list[int], recovery_state: int) -> Iterator[Check]:
         old, new, result = step.before.partitions[subject], step.after.partitions.get(subject), results[subject]
@@ -69,11 +83,12 @@ def isr_changes(step: Step) -> Iterator[Entry]:
         elif new is not None:
             yield Check(subject, "leader", f"not {old.leader}", new.leader, new.leader != old.leader)
 
-    results = by_subject(listed(step, "topics"))
+    results = _by_partition(listed(step, "topics"), name_of)
     has_ids = step.version >= TOPIC_IDS_SINCE_VERSION
     replaced = ErrorCode.NEW_LEADER_ELECTED if has_ids else ErrorCode.FENCED_LEADER_EPOCH
-    for subject, data in by_subject(step.request.topics).items():
-        old, isr = step.before.partitions.get(subject), data.new_isr or [e.broker_id for e in data.new_isr_with_epochs]
+    for subject, data in _by_partition(step.request.topics, name_of).items():
+        old = step.before.partitions.get(subject)
+        isr = data.new_isr or [member.broker_id for member in data.new_isr_with_epochs]
         problem = NO_PARTITION if old is None else _isr_problem(step, old, data, isr)
         may_replace_leader = old is not None and old.is_reassigning and problem is None
         are_current = all(
@@ -92,12 +107,12 @@ def isr_changes(step: Step) -> Iterator[Entry]:
 
 
 def elections(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each partition of ElectLeaders. It must succeed if the election is needed and possible."""
     election_type = step.request.election_type
-    results = {
-        (topic.topic, each.partition_id): each
-        for topic in listed(step, "replica_election_results")
-        for each in topic.partition_result
-    }
+    results = {}
+    for topic in listed(step, "replica_election_results"):
+        for result in topic.partition_result:
+            results[topic.topic, result.partition_id] = result
 
     def is_possible(old: PartitionRegistration) -> bool:
         if election_type == ElectionType.PREFERRED:
@@ -115,14 +130,16 @@ def elections(step: Step) -> Iterator[Entry]:
         else:
             yield from has(subject, new, leader=one_of(*old.replicas) if old.leader == NO_LEADER else old.leader)
 
-    for key in ((topic.topic, number) for topic in step.request.topic_partitions for number in topic.partitions):
-        subject = Subject("partition", key)
-        old = step.before.partitions.get(subject)
-        problem, is_optional = None if old else NO_PARTITION, not (old and is_possible(old))
-        yield Entry(subject, result_for(step, results, key), problem, partial(effects, subject), (), is_optional)
+    for topic in step.request.topic_partitions:
+        for number in topic.partitions:
+            subject = Subject("partition", (topic.topic, number))
+            old, result = step.before.partitions.get(subject), result_for(step, results, subject.key)
+            problem = None if old else NO_PARTITION
+            yield Entry(subject, result, problem, partial(effects, subject), is_optional=not (old and is_possible(old)))
 
 
 def _moved(step: Step, subject: Subject, target: list[int]) -> Iterator[Check]:
+    """Check that a partition has its target replicas, or is being reassigned to them."""
     old, new = step.before.partitions[subject], step.after.partitions.get(subject)
     if old.is_reassigning:
         return  # Kafka mixes the lists of the two reassignments, so only the invariants apply.
@@ -135,38 +152,41 @@ def _moved(step: Step, subject: Subject, target: list[int]) -> Iterator[Check]:
 
 
 def _cancelled(step: Step, subject: Subject) -> Iterator[Check]:
+    """Check that a partition is back at the replicas from before its reassignment."""
     old, new = step.before.partitions[subject], step.after.partitions.get(subject)
     original = set(old.replicas) - set(old.adding_replicas)
     yield from has(subject, new, replicas=original, adding_replicas=(), removing_replicas=())
 
 
 def reassignments(step: Step) -> Iterator[Entry]:
-    def by_subject(topics: Iterable[Any]) -> dict[Subject, Any]:
-        return {Subject("partition", (t.name, each.partition_index)): each for t in topics for each in t.partitions}
-
-    results = by_subject(listed(step, "responses"))
-    for subject, data in by_subject(step.request.topics).items():
+    """Yield an entry for each partition of AlterPartitionReassignments. One without replicas is a cancellation."""
+    results = _by_partition(listed(step, "responses"))
+    for subject, data in _by_partition(step.request.topics).items():
         old, result, target = step.before.partitions.get(subject), result_for(step, results, subject), data.replicas
         if old is None:
-            yield Entry(subject, result, NO_PARTITION, list)
+            yield Entry(subject, result, NO_PARTITION, no_checks)
         elif target is None:
             is_unclean = set(old.isr) <= set(old.adding_replicas)
-            loses_data = old.isr and is_unclean and not step.may_elect_uncleanly(subject.key[0])
+            loses_data = old.isr and is_unclean and not step.may_elect_uncleanly(subject.topic)
             problems = {
                 "there is no reassignment": not old.is_reassigning,
                 "only added replicas are in sync": loses_data,
             }
-            yield Entry(subject, result, first_problem(problems), partial(_cancelled, step, subject), (), is_unclean)
+            yield Entry(
+                subject, result, first_problem(problems), partial(_cancelled, step, subject), is_optional=is_unclean
+            )
         else:
             problem = replicas_problem(step, target)
             is_resized = len(target) != len(set(old.replicas) - set(old.removing_replicas))
             if is_resized and not step.request.allow_replication_factor_change:
                 problem = "the replication factor would change"
             is_optional = not all(map(step.before.is_active, target))
-            yield Entry(subject, result, problem, partial(_moved, step, subject, target), (), is_optional)
+            yield Entry(subject, result, problem, partial(_moved, step, subject, target), is_optional=is_optional)
 
 
 def listing(step: Step) -> Iterator[Entry]:
+    """Yield the only entry of ListPartitionReassignments, whose response must agree with the log."""
+
     def described(partition: Any) -> dict[str, object]:
         adding, removing = set(partition.adding_replicas), set(partition.removing_replicas)
         return {"replicas": set(partition.replicas), "adding": adding, "removing": removing}
@@ -178,12 +198,9 @@ def listing(step: Step) -> Iterator[Entry]:
             for subject, each in step.before.partitions.items()
             if each.is_reassigning and (step.request.topics is None or subject.key in named)
         }
-        found = {
-            Subject("partition", (topic.name, each.partition_index)): described(each)
-            for topic in step.response.topics
-            for each in topic.partitions
-            if step.own.prefix in topic.name
-        }
-        yield from (same(each, "listed reassignment", wanted.get(each), found.get(each)) for each in wanted | found)
+        own_topics = [topic for topic in step.response.topics if step.own.prefix in topic.name]
+        found = {subject: described(each) for subject, each in _by_partition(own_topics).items()}
+        for subject in wanted | found:
+            yield same(subject, "listed reassignment", wanted.get(subject), found.get(subject))
 
     yield Entry(Subject("list of", "reassignments"), step.response, None, effects)

@@ -12,6 +12,7 @@ from pykraft.conformance.controller.histories.contracts.entry import (
     Entry,
     first_problem,
     listed,
+    no_checks,
     replicas_problem,
     result_for,
 )
@@ -24,6 +25,7 @@ TOPIC_ID_SINCE_VERSION: Final = 7
 
 
 def _assignments_problem(step: Step, assignments: Iterable[list[int]]) -> str | None:
+    """Return the first problem among the replica lists of new partitions, if there is one."""
     return next(filter(None, (replicas_problem(step, each) for each in assignments)), None)
 
 
@@ -36,6 +38,7 @@ def _can_place(step: Step, assignments: Iterable[list[int]], factor: int) -> boo
 def _new_partitions(
     step: Step, name: str, numbers: range, assignments: Mapping[int, list[int]], factor: int
 ) -> Iterator[Check]:
+    """Check the initial state of new partitions. One without an assignment needs any `factor` replicas."""
     yield same(Subject("topic", name), "partitions", numbers.stop, len(step.after.of_topic(name)))
     for number in numbers:
         subject = Subject("partition", (name, number))
@@ -46,14 +49,16 @@ def _new_partitions(
         if number in assignments:
             yield from has(subject, new, replicas=tuple(assignments[number]))
         registered = set(new.replicas) & step.after.image.brokers.keys()
-        wanted = len(assignments.get(number, range(factor)))
+        wanted = len(assignments[number]) if number in assignments else factor
         is_placed = len(registered) == len(new.replicas) == wanted
         yield Check(subject, "replicas", f"{wanted} different registered brokers", new.replicas, is_placed)
         yield Check(subject, "leader", "a member of the ISR", new.leader, new.leader in new.isr)
-        yield Check(subject, "isr", "only active replicas", new.isr, all(step.after.can_lead(new, e) for e in new.isr))
+        are_active = all(step.after.can_lead(new, member) for member in new.isr)
+        yield Check(subject, "isr", "only active replicas", new.isr, are_active)
 
 
 def _created(step: Step, topic: Any, result: Any, assignments: Mapping[int, list[int]], factor: int) -> Iterator[Check]:
+    """Check that the log and the response have a new topic as it was requested."""
     subject, count = Subject("topic", topic.name), len(assignments) or topic.num_partitions
     configs = {each.name: each.value for each in topic.configs}
     yield from _new_partitions(step, topic.name, range(count), assignments, factor)
@@ -69,6 +74,7 @@ def _created(step: Step, topic: Any, result: Any, assignments: Mapping[int, list
 
 
 def creations(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each topic of CreateTopics, which may also write that topic's partitions and configs."""
     image, results = step.before.image, {each.name: each for each in listed(step, "topics")}
     occurrences = Counter(each.name for each in step.request.topics)
     for topic in step.request.topics:
@@ -83,7 +89,8 @@ def creations(step: Step) -> Iterator[Entry]:
             "there are too few brokers": factor > len(image.brokers),
         }
         problem = first_problem(problems) or _assignments_problem(step, assignments.values())
-        is_doubtful = (
+        # Kafka rejects these entries, but another controller may give them a meaning.
+        is_ambiguous = (
             occurrences[name] > 1
             or unified(name) in map(unified, image.topics_by_name)
             or any(each.value is None for each in topic.configs)
@@ -94,18 +101,20 @@ def creations(step: Step) -> Iterator[Entry]:
             Subject("topic", name),
             result,
             problem or config_problem(topic.configs),
-            list if is_doubtful else partial(_created, step, topic, result, assignments, factor),
+            no_checks if is_ambiguous else partial(_created, step, topic, result, assignments, factor),
             {topic_configs(name), *step.after.of_topic(name)},
-            is_optional=is_doubtful or not _can_place(step, assignments.values(), factor),
+            is_optional=is_ambiguous or not _can_place(step, assignments.values(), factor),
         )
 
 
 def added_partitions(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each topic of CreatePartitions, which must leave the existing partitions alone."""
     results = {each.name: each for each in listed(step, "results")}
     for topic in step.request.topics:
         existing = step.before.of_topic(topic.name)
         states = [step.before.partitions[each] for each in existing]
-        numbers, factor = range(len(existing), topic.count), max((len(each.replicas) for each in states), default=0)
+        numbers = range(len(existing), topic.count)
+        factor = max((len(each.replicas) for each in states), default=0)
         assignments = dict(enumerate((each.broker_ids for each in topic.assignments or ()), len(existing)))
         problems = {
             "the topic does not exist": not existing,
@@ -124,11 +133,15 @@ def added_partitions(step: Step) -> Iterator[Entry]:
 
 
 def deletions(step: Step) -> Iterator[Entry]:
+    """Yield an entry for each name or id of DeleteTopics. The topic's partitions and configs must go with it."""
+
     def effects(name: str) -> Iterator[Check]:
         for subject in Subject("topic", name), topic_configs(name):
             yield from same_fields(subject, None, step.after.facts.get(subject))
 
-    results = {key: each for each in listed(step, "responses") for key in (each.name, each.topic_id)}
+    results = {}
+    for result in listed(step, "responses"):
+        results[result.name] = results[result.topic_id] = result
     for key in step.request.topic_names or [each.name or each.topic_id for each in step.request.topics]:
         name = key if isinstance(key, str) else step.before.name_of(key)
         problem = None if name in step.before.image.topics_by_name else "the topic does not exist"
