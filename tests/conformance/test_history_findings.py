@@ -275,10 +275,8 @@ def reassignment_to(name, replicas):
     return AlterPartitionReassignmentsRequestData(TIMEOUT_MS, topics=[topic])
 
 
-@pytest.mark.parametrize(("delays", "is_blamed"), [([0, 1, 2], False), ([1, 1, 1], True)])
-def test_a_request_is_blamed_for_another_partitions_change_only_if_it_recurs_in_that_step(
-    results_of, delays, is_blamed
-):
+@pytest.mark.parametrize("delays", [[0, 1, 2], [1, 1, 1]], ids=["slow timer", "quick timer"])
+def test_a_faulty_timer_breaks_an_invariant_but_is_not_blamed_on_the_next_request(results_of, delays):
     async def opening(history):
         first, second, *_ = history.own.broker_ids
         name = await topics.create(history, [[first, second]], {})
@@ -287,7 +285,20 @@ def test_a_request_is_blamed_for_another_partitions_change_only_if_it_recurs_in_
         await set_quotas(history)
 
     remaining = iter(delays)
-    assert failed_ids(results_of(opening)) == ({"C-GEN-08", "C-GEN-373"} if is_blamed else {"C-GEN-08"})
+    assert failed_ids(results_of(opening)) == {"C-GEN-08"}
+
+
+def test_an_election_of_a_partition_that_the_request_does_not_name_fails(controller, results_of):
+    async def opening(history):
+        await with_due_election(history)
+        other = await topics.create(history, [history.own.broker_ids[:1]], {})
+        await partitions.elect(history, history.partitions(other), ElectionType.PREFERRED)
+
+    def name_all(request):
+        request.message.topic_partitions = None
+
+    controller.on("ElectLeaders", change_request=name_all, times=None)
+    assert "C-GEN-233" in failed_ids(results_of(opening))
 
 
 def test_another_broker_may_report_the_directory_of_a_replica_placed_on_it(results_of):

@@ -80,6 +80,8 @@ class Shared:
     """The APIs with a finding about a request that had no definite result."""
     not_late: dict[str, Certainty] = field(default_factory=dict)
     """For each case, the highest certainty of a failure that was still there after the quiet period."""
+    delayed_steps: set[tuple[str, int]] = field(default_factory=set)
+    """The steps that begin only after a quiet period, as the name of the history and the number of the step."""
 
     def resume_suspected_apis(self) -> None:
         """Let a repetition send the suspected APIs that the histories have given up, so that a failure can recur."""
@@ -186,6 +188,9 @@ class JudgingReceiver:
         if key in shared.outcome.refusals or (is_for_broker and not is_direct):
             return None  # The broker of --bootstrap-server rejects the configs of other brokers.
         self.sent_apis.add(key)
+        if (self.name, self._steps) in shared.delayed_steps:
+            await trio.sleep(self.client.settings.quiet_s)
+            await self.catch_up()
         before, epoch, sent_s = self.state, shared.controller.log.leader_epoch, trio.current_time()
         response, breakdown = await self._exchange(request, version)
         took_s = trio.current_time() - sent_s

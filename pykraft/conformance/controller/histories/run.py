@@ -176,6 +176,9 @@ async def run_histories(controller: Controller) -> Outcome:
     repeated: list[Finding] = []
     for attempt in range(REPETITIONS):
         names = _histories_to_repeat(suspected, is_first_attempt=attempt == 0)
+        if attempt == REPETITIONS - 1:
+            # A quick timer follows an earlier request so closely that it can hit the same step every time.
+            shared.delayed_steps = {(each.history, each.step_number) for each in suspected if each.is_doubtful}
         outcome.interruption = None
         shared.resume_suspected_apis()
         findings = await _Round(shared, names, fails_over=fails_over).run(RUN_S_MAX / 2 / REPETITIONS)
