@@ -58,6 +58,10 @@ def _successive_states(step: Step) -> dict[Subject, list[PartitionRegistration]]
             new = replace(new, elr=tuple(sorted(new.elr)))  # As in `own_image`.
             if new != old:
                 states.append(new)
+    for subject, last in step.after.partitions.items():
+        if found[subject][-1:] != [last]:  # A read of the log that breaks off updates the image, but loses its records.
+            first = step.before.partitions.get(subject, last)
+            found[subject] = [last] if first == last else [first, last]
     return {subject: states for subject, states in found.items() if len(states) > 1}
 
 

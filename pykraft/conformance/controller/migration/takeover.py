@@ -178,15 +178,14 @@ async def _expect_no_change_of_mode(migration: MigrationRun) -> None:
 
     This takes a further broker without a session, because any controller rejects the id of a running broker.
     """
-    controller, broker = migration.controller, None
+    controller = migration.controller
+    broker = await controller.broker()
     with if_possible("a stopped ZooKeeper-mode broker"):
         controller.version(ApiKey.UNREGISTER_BROKER)  # Without this API, the broker would join the migration.
         level = int((await controller.image()).metadata_version)
-        stopped = await controller.broker()
-        response = await stopped.register(is_migrating_zk_broker=True, features=[Feature(FEATURE_NAME, level, level)])
+        response = await broker.register(is_migrating_zk_broker=True, features=[Feature(FEATURE_NAME, level, level)])
         expect(response, error_code=ErrorCode.NONE)
-        broker = stopped
-    if broker is None:
+    if broker.epoch < 0:
         return
     code = (await broker.register(incarnation_id=random_uuid(controller.random))).error_code
     with if_possible("the removal of a broker"):
