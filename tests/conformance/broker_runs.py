@@ -62,13 +62,12 @@ async def run_cases(
     timeout_s: float = RESPONSE_TIMEOUT_S,
     quiet_s: float = QUIET_PERIOD_S,
     attempts: int = ATTEMPTS,
-    forwarding_timeout_s: float | None = None,
 ) -> Outcome:
     """Run a case or some groups against a simulated broker, with a mutant if there is one."""
     await trio.Path(directory).mkdir(parents=True, exist_ok=True)
     async with trio.open_nursery() as nursery:
         zookeeper = FakeZooKeeper() if run_only.startswith("Z") else None
-        process = SimulatedProcess(nursery, str(RELEASE), mutant, zookeeper, quiet_s, forwarding_timeout_s)
+        process = SimulatedProcess(nursery, str(RELEASE), mutant, zookeeper, quiet_s)
         settings = Settings(process, directory, RELEASE, timeout_s, quiet_s, STARTS * timeout_s, zookeeper)
         kind = Broker if zookeeper is None else ZkBroker
         needs: dict[str, set[Need]] = {}

@@ -33,7 +33,7 @@ class SimulatedProcess:
 
     A restart reuses the broker object, unless the cluster id or the log directories have changed. The broker tolerates
     response delays of twice `quiet_s`. With `zookeeper` it runs in ZooKeeper mode, and the mutant also applies to
-    incoming requests. It retries a forwarded request for `forwarding_timeout_s`, by default for ten times `quiet_s`.
+    incoming requests.
     """
 
     sees_end = True
@@ -45,9 +45,7 @@ class SimulatedProcess:
         mutant: Mutant | None = None,
         zookeeper: FakeZooKeeper | None = None,
         quiet_s: float = 0.1,
-        forwarding_timeout_s: float | None = None,
     ) -> None:
-        self._forwarding_timeout_s = forwarding_timeout_s or 10 * quiet_s
         self._zookeeper = zookeeper
         self._quiet_s = quiet_s
         self.rules = Rules(seed=1)
@@ -113,7 +111,7 @@ class SimulatedProcess:
             clients.metadata_fetcher.voters = dict(zip(map(int, voters), reached, strict=True))
             clients.channel.request_timeout_s = 3 * self._quiet_s
             clients.replicas.lag_time_max_s = 1.5 * self._quiet_s
-            clients.forwarder.timeout_s = self._forwarding_timeout_s
+            clients.forwarder.timeout_s = 10 * self._quiet_s
             more = values["data"].split(",")[1:]
             clients.lifecycle.more_directories = {random_uuid(self.rules.rng): Path(each) for each in more}
         if isinstance(self._mutant, Defect):

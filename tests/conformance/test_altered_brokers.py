@@ -5,7 +5,6 @@ These defects differ from the mutants that the cases themselves declare.
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -30,21 +29,22 @@ ALSO_AFFECTED: Final = {
     "B-ISR-01": {"B-APP-02": "PREFERRED_LEADER_NOT_AVAILABLE"},
 }
 """For each defect, the cases of other groups that may notice it, and the symptom that each must then name."""
-TIMEOUT_S: Final = 5.0
-"""How long the suite waits for a response, and how long the broker retries a forwarded request.
+QUIET_PERIOD_S: Final = 0.4
+"""The simulated broker's own timeouts are multiples of this period, and must not expire on a busy machine.
 
-B-FLT-01 and B-FWD-03 make the broker forward one request seven times, each on a new connection. The backoffs take
-0.51 s, and on a busy machine the connections take over a second. Neither side may give up before that.
+It retries a forwarded request for 10 periods. B-FLT-01 and B-FWD-03 make it use seven connections for one request,
+which can take two seconds. It drops a follower from the ISR after 1.5 periods, which must be well above the longest
+stall that the runner does not notice (STALL_S).
 """
-QUIET_PERIOD_S: Final = 0.1
+RESPONSE_TIMEOUT_S: Final = 10 * QUIET_PERIOD_S
 
-pytestmark = pytest.mark.nightly  # takes a minute for each defect
+pytestmark = [pytest.mark.nightly, pytest.mark.timeout(900)]  # Each defect takes over a minute.
 
 
 @pytest.mark.parametrize("case", ALTERED)
 def test_the_broker_suite_detects_a_defect_injected_into_the_brokers_requests(tmp_path: Path, case: str) -> None:
-    run = partial(run_cases, tmp_path, "B-*", ALTERED[case], TIMEOUT_S, QUIET_PERIOD_S, forwarding_timeout_s=TIMEOUT_S)
-    failed = {each.id: outcome(each) for each in trio.run(run).results if each.verdict is not Verdict.PASS}
+    results = trio.run(run_cases, tmp_path, "B-*", ALTERED[case], RESPONSE_TIMEOUT_S, QUIET_PERIOD_S).results
+    failed = {each.id: outcome(each) for each in results if each.verdict is not Verdict.PASS}
     assert case in failed
     explained = [id_ for id_, symptom in ALSO_AFFECTED.get(case, {}).items() if symptom in failed.get(id_, "")]
     related = case.rpartition("-")[0], *explained
