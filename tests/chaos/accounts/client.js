@@ -4,6 +4,15 @@ const common = { brokers: process.env.KAFKA_BOOTSTRAP_SERVERS.split(","), logLev
 const fetched = [];
 let writer, reader, acks;
 
+// kafkajs 2.2.4 keeps a connection's read buffer when it reconnects, and may then match no response to its request.
+// On the coordinator's connection that stalls every partition, and the application's log would not show why.
+const Connection = require("kafkajs/src/network/connection");
+const { connect } = Connection.prototype;
+Connection.prototype.connect = function () {
+  if (!this.isConnected()) Object.assign(this, { chunks: [], bytesBuffered: 0, bytesNeeded: 4 });
+  return connect.call(this);
+};
+
 const calls = {
   async producer(clientId, flaw) {
     await writer?.disconnect();

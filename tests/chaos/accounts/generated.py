@@ -35,7 +35,7 @@ from pykraft.testing.client_report import client_report
 from pykraft.testing.cluster_handle import described_groups, faults_of
 
 HERE = Path(__file__).parent
-AT_ONCE = 8
+AT_ONCE = min(8, 2 * (os.cpu_count() or 1))
 LIBRARIES = ("confluent", "aiokafka", "java", "kafkajs", "kafka-go")
 OF_PYTHON_LIBRARIES = ("drops-on-revoke", "commits-by-timer", "begins-at-end")
 FLAWS = {
@@ -145,7 +145,6 @@ class Outcome(NamedTuple):
     report: ChaosReport
     possible: set
     needed: dict
-    has_committed: bool
 
     @property
     def found(self):
@@ -172,18 +171,6 @@ class Outcome(NamedTuple):
             return False
         [reason] = (check.reason or "" for check in self.report.checks if check.kind == "stalled")
         return not any(words in reason for words in UNDECIDABLE)
-
-    @property
-    def hangs_invisibly(self):
-        """Whether the application hung without a finding, but a correct application could send the same requests.
-
-        A producer that stops before a broker has seen a failure looks like one that is done. A filter that hangs before
-        its first commit looks like one that never commits. It is still a mistake if `stalled` passes in such a run.
-        """
-        may_be_done = self.case.shape == "producer" and not self.report.figures.failed_batches
-        may_never_commit = self.case.shape == "filter" and not self.has_committed
-        has_only_hung = self.harm - {"abandoned"} == {"stalled"}  # A producer that stops also gives up its record.
-        return has_only_hung and not self.found and (may_be_done or may_never_commit)
 
     @property
     def false_remedies(self):
@@ -298,12 +285,6 @@ def is_stuck_at_a_former_leader(directory, last_orders):
     return any(str(partition) in failing and order not in received for partition, order in last_orders.items())
 
 
-def is_stuck_in_kafkajs(case, directory, last_orders):
-    """Return whether kafkajs delivered the last order of no partition. It can stall without raising an error."""
-    received = {value for event, value in events_in(directory) if event == "received"}
-    return case.library == "kafkajs" and received.isdisjoint(last_orders.values())
-
-
 def possible_harm(case, directory, invoices, last_orders):
     """Return the kinds of finding that may be true, although the application's own log cannot prove them."""
     events = events_in(directory)
@@ -316,11 +297,7 @@ def possible_harm(case, directory, invoices, last_orders):
     possible = {
         # The further copy is that of a retry, or that of a send whose result a kill has hidden.
         "duplicated": case.flaw in ("acks-1", "no-idempotence") and invoices - acknowledged,
-        "stalled": (
-            has_moved_back
-            or is_stuck_at_a_former_leader(directory, last_orders)
-            or is_stuck_in_kafkajs(case, directory, last_orders)
-        ),
+        "stalled": has_moved_back or is_stuck_at_a_former_leader(directory, last_orders),
     }
     return {kind for kind, each in possible.items() if each}
 
@@ -412,8 +389,7 @@ def run(case, directory, words, settings=(), **changes):
         orders -= Counter(written.tokens.text(record.number) for record in written.further)
     harm = harm_of(case, options, directory, orders, invoices, rejected) | ({"crashed"} if crash else set())
     possible = possible_harm(case, directory, invoices, last_orders)
-    has_committed = any(event == "committed" for event, _ in events_in(directory))
-    return Outcome(case, harm, report, possible, needed_remedies(case, directory), has_committed)
+    return Outcome(case, harm, report, possible, needed_remedies(case, directory))
 
 
 def outcomes(directory, seeds):
