@@ -163,6 +163,8 @@ def _data_directory(with_journal: bool) -> None:
         while not any(not each.name.startswith("0" * 20) for each in Path("data").glob("*/*.checkpoint")):
             assert time.monotonic() < deadline_s, "the controller writes no snapshot"
             time.sleep(0.05)
+    has_topic = all(b"orders" in each.read_bytes() for each in Path("data").glob("*/*.checkpoint"))
+    assert has_topic, "the snapshot was taken before the topic was created: run this on an idle machine"
 
 
 def create_topic(address: str) -> None:
