@@ -279,16 +279,20 @@ async def shrink_in_flight(broker: Broker) -> None:
     symptom="expected 7 REQUEST_TIMED_OUT",
 )
 async def expansion_in_flight(broker: Broker) -> None:
+    def is_joining(partition: Topic) -> bool:
+        # On a slow machine, a request may instead drop the second peer from an ISR, or add it again.
+        return any(PEER_ID in isr_of(entry) for entry in proposals(partition, latest))
+
     partitions = await out_of_sync(broker)
     # A leader has one request in flight. After an error for the whole request, the next one has all partitions.
     gathering = broker.on("AlterPartition", error="REQUEST_TIMED_OUT", delay_s=RESPONSE_DELAY_S, times=None)
     held = broker.on("AlterPartition", hold=True, close=True, times=None)
     latest = await catch_up(broker)
-    await broker.next("AlterPartition", latest)
+    await broker.until(lambda: any(map(is_joining, partitions)) or None, "AlterPartition that adds the follower")
     await trio.sleep(broker.settings.quiet_s / 4)
     gathering.remove()
     broker.cluster.replicate(is_enabled=False)
-    joining = [partition for partition in partitions if proposals(partition, latest)]
+    joining = list(filter(is_joining, partitions))
     async with _not_acknowledged(joining):
         # For replica.lag.time.max.ms, the leader waits for a follower that was caught up in any case.
         await trio.sleep(2 * broker.settings.quiet_s)
