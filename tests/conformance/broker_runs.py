@@ -27,6 +27,13 @@ QUIET_PERIOD_S: Final = 0.3
 QUICK: Final = 0.5, 0.1
 """A short (response timeout, quiet period) in seconds, to speed up runs that are expected to time out often."""
 TIMINGS: Final = (QUICK, (2.0, 0.4), (RESPONSE_TIMEOUT_S, 1.0))
+OTHER_TOPIC_DEFAULTS: Final = (
+    "min.insync.replicas=2",
+    "compression.type=lz4",
+    "log.message.timestamp.type=LogAppendTime",
+    "log.cleanup.policy=compact",
+)
+"""Broker settings of real deployments, which the suite has to override on its topics."""
 STARTS: Final = 6
 """The timeout for starting a broker, as a multiple of the response timeout."""
 

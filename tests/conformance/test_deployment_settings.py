@@ -15,6 +15,7 @@ from pykraft.conformance.controller.partitions import expect_partition
 from pykraft.conformance.report import Verdict, outcome
 from pykraft.log.batch import encode_batch
 from pykraft.protocol.messages.fetch_response import PartitionData
+from tests.conformance.broker_runs import OTHER_TOPIC_DEFAULTS
 from tests.conformance.controller_runs import CASES, RELEASE, run_case
 
 BY_ID = {case.id: case for case in CASES}
@@ -24,12 +25,6 @@ CONTROLLER_SETTINGS = {
     "authorizer_class_name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super_users": "User:ANONYMOUS",
 }
-BROKER_SETTINGS = (
-    "min.insync.replicas=2",
-    "compression.type=lz4",
-    "log.message.timestamp.type=LogAppendTime",
-    "log.cleanup.policy=compact",
-)
 NEED_A_DISK = "B-FET-15", "B-SHD-05", "B-SHD-06"
 DENIAL = on("DeleteTopics", change={"responses": {"error_code": "TOPIC_AUTHORIZATION_FAILED"}})
 
@@ -57,7 +52,7 @@ def test_a_controller_with_an_authorizer_and_other_topic_defaults_passes(tmp_pat
 
 @pytest.mark.timeout(900)
 def test_a_broker_with_other_topic_defaults_passes(tmp_path):
-    broker = sys.executable, Path(__file__).with_name("broker_process.py"), "{properties}", *BROKER_SETTINGS
+    broker = sys.executable, Path(__file__).with_name("broker_process.py"), "{properties}", *OTHER_TOPIC_DEFAULTS
     skipped = [f"--skip={case}" for case in NEED_A_DISK]
     passed = passed_cases(tmp_path, "broker", "--release=3.9", *skipped, "--", *broker)
     assert passed >= {"B-APP-01", "B-ISR-01", "B-ISR-02", "B-LDR-03"}

@@ -51,6 +51,7 @@ async def leader(broker: ZkBroker) -> None:
     # A partition can be new to this broker only, so that it has a later leader epoch and no IsNew.
     for request_type in (RequestType.INCREMENTAL, RequestType.FULL):
         topic = Topic(broker, Topic.new_name(), uuid4().bytes, index=2)
+        await broker.store_topic_overrides(topic.name)
         await broker.command(update_metadata({topic: Role()}, broker.live_brokers))
         await assign(broker, "new partition", {topic: Role()}, type=request_type)
         await topic.expect_serving()

@@ -28,6 +28,7 @@ from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.ops import get_data, make_path, require_applied
 from pykraft.zookeeper.port import ANY_VERSION, Delete, ZooKeeperPort
+from pykraft.zookeeper.znodes import encode_config
 
 COMMANDS: Final = (ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA)
 PROPERTIES: Final = {"replica_lag_time_max_ms": 400, "broker_heartbeat_interval_ms": 100}
@@ -125,6 +126,11 @@ class ZkBroker(Broker):
         for api in ("UpdateMetadata", "LeaderAndIsr"):
             with setting_up("migrating the broker"):
                 await self.next(api, within_s=self.settings.start_timeout_s)
+
+    async def store_topic_overrides(self, name: str) -> None:
+        """Write the config znode of a topic that only a case's own requests announce, if it needs any config."""
+        if overrides := await self.topic_overrides():
+            await make_path(self.zookeeper, paths.topic_config(name), encode_config(overrides))
 
     # -- requests of a controller --------------------------------------------------------------------------------
 

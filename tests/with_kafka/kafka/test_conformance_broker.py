@@ -12,6 +12,7 @@ import pytest
 from pykraft.cli import main
 from pykraft.lab.cluster import Lab
 from pykraft.lab.jvm import jvm_command
+from tests.conformance.broker_runs import OTHER_TOPIC_DEFAULTS
 
 VERSION: Final = "3.9.1"
 CASES: Final = (
@@ -63,3 +64,10 @@ def test_the_conformance_suite_detects_the_release_of_a_zookeeper_mode_broker(la
     options = "--mode", "zk", "--zookeeper", lab.zookeeper().address, "--case", "Z-REG-01", "--json"
     assert main.main(["conformance", "broker", *options, "--", *command]) == 0
     assert json.loads(capsys.readouterr().out)["target"]["version"] == "3.9"
+
+
+@pytest.mark.nightly
+def test_kafkas_zookeeper_mode_broker_passes_with_other_topic_defaults(lab, command, capsys):
+    overrides = [word for setting in OTHER_TOPIC_DEFAULTS for word in ("--override", setting)]
+    options = ["--like-kafka", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address]
+    passes(ZK_CASES, options, [*command, *overrides], capsys)
