@@ -37,6 +37,7 @@ from pykraft.protocol.messages.create_topics_request import CreatableTopic
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
 from tests.conformance.controller_runs import RELEASE
 from tests.conformance.history_runs import assert_no_failure, failed_ids, history_results
 
@@ -139,6 +140,15 @@ def test_a_write_that_is_lost_only_in_a_repetition_fails_too(controller, results
 
     faults = iter([{"error": "REQUEST_TIMED_OUT"}, LOSES_THE_WRITE, {"delay_s": 0.001}])
     assert failed_ids(results_of(opening)) == {QUOTA_IS_WRITTEN}
+
+
+def test_a_lost_removal_at_the_end_of_a_history_fails_and_is_sent_again(controller, results_of):
+    async def opening(history):
+        await set_quotas(history)
+        controller.on("AlterClientQuotas", **LOSES_THE_WRITE)
+
+    assert failed_ids(results_of(opening)) == {QUOTA_IS_WRITTEN}
+    assert not controller.read(lambda image: any(image.client_quotas.values()))
 
 
 def test_a_write_that_once_misses_the_quiet_period_is_inconclusive(controller, command, monkeypatch, capsys):
@@ -314,6 +324,19 @@ def test_another_broker_may_report_the_directory_of_a_replica_placed_on_it(resul
         await set_quotas(history)
 
     assert_no_finding(results_of(opening, release=RELEASE))
+
+
+def test_the_initial_state_of_a_partition_on_another_broker_is_checked(results_of, monkeypatch):
+    async def opening(history):
+        await history.receiver.client.fenced_broker()
+        await history.receiver.catch_up()
+        await topics.send_creation(history, [CreatableTopic(history.own.placed_topic, 1, BROKERS + 1)])
+
+    def with_all_in_sync(**fields):
+        return PartitionRecord(**fields | {"isr": fields["replicas"]})
+
+    monkeypatch.setattr("pykraft.controller.partitions.PartitionRecord", with_all_in_sync)
+    assert failed_ids(results_of(opening)) == {"C-GEN-282"}
 
 
 @pytest.mark.parametrize("field", ["name", "topic_id"])

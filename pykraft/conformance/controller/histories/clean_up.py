@@ -1,14 +1,14 @@
-"""Removes everything that a history can have created, without relying on the responses or the log."""
+"""Removes everything that a history can have created."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from pykraft.conformance.controller.histories.generator.access import QUOTAS
+from pykraft.conformance.controller.histories.generator.access import PATTERNS_SINCE_VERSION, QUOTAS
 from pykraft.conformance.controller.histories.generator.configs import (
     VALUES,
 )
-from pykraft.conformance.controller.histories.generator.history import Resources
+from pykraft.conformance.controller.histories.generator.history import History, Resources
 from pykraft.conformance.controller.target import Controller
 from pykraft.controller.acl_filters import ANY
 from pykraft.controller.alter_configs import OpType
@@ -45,8 +45,25 @@ def _removals(own: Resources, sent_apis: Collection[int]) -> Iterator[Message]:
             yield scram.AlterUserScramCredentialsRequestData(credentials)
 
 
+async def remove_settings(history: History, sent_apis: Collection[int]) -> None:
+    """Remove a history's settings in its last steps, which are judged, so that a lost removal is noticed."""
+    image = history.image
+    has_broker_configs = any(image.configs.get(each) for each in history.own.broker_resources)
+    leftovers = {
+        ApiKey.INCREMENTAL_ALTER_CONFIGS: has_broker_configs,
+        ApiKey.ALTER_CONFIGS: has_broker_configs,
+        ApiKey.CREATE_ACLS: bool(image.acls),
+        ApiKey.ALTER_CLIENT_QUOTAS: bool(image.client_quotas),
+        ApiKey.ALTER_USER_SCRAM_CREDENTIALS: bool(image.scram),
+    }
+    for request in _removals(history.own, [api for api in leftovers if leftovers[api] and api in sent_apis]):
+        versions = history.receiver.versions(request.API_KEY)
+        if versions and (request.API_KEY != ApiKey.DELETE_ACLS or versions[-1] >= PATTERNS_SINCE_VERSION):
+            await history.receiver.send(request, versions[-1])
+
+
 async def clean_up(client: Controller, own: Resources, sent_apis: Collection[int]) -> None:
-    """Remove the settings, then the client's brokers, and then the topics.
+    """Remove the settings, then the client's brokers, and then the topics, without relying on responses or the log.
 
     Kafka 4.0 cannot unregister a broker that was an eligible leader of a deleted topic.
     """

@@ -76,7 +76,8 @@ def judge(step: Step, entries: Sequence[Entry], prediction: Prediction | None) -
     """Return the failed checks of each case that applies to the step, by the case's id.
 
     A case about the request passes if it does so without the step's background changes. The invariants apply to those
-    changes too, unless a real broker can have asked for them.
+    changes too, unless a real broker can have asked for them. They never apply to the initial state of a partition,
+    which the contracts check.
     """
     verdicts = _failed_checks(step, entries, prediction)
     if not any(verdicts.values()):

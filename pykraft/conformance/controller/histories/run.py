@@ -15,7 +15,7 @@ import trio
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.conformance.case import FailedError, SkippedError, concurrently
-from pykraft.conformance.controller.histories.clean_up import clean_up
+from pykraft.conformance.controller.histories.clean_up import clean_up, remove_settings
 from pykraft.conformance.controller.histories.findings import FAILOVER, REPETITIONS, Certainty, Finding, Outcome
 from pykraft.conformance.controller.histories.generator.brokers import revive_all
 from pykraft.conformance.controller.histories.generator.history import BROKERS, Resources
@@ -112,7 +112,7 @@ class _Round:
                     await clean_up(client, own, receiver.sent_apis)
 
     async def _play(self, receiver: JudgingReceiver) -> None:
-        """Start the history's brokers, and play its opening and its random steps."""
+        """Start the history's brokers, play its opening and its random steps, and remove its settings."""
         history = receiver.history
         await receiver.catch_up()
         await revive_all(history)
@@ -123,6 +123,7 @@ class _Round:
         if self._fails_over:
             await self._await_failover(receiver)
         await wander(history, RANDOM_STEPS)
+        await remove_settings(history, receiver.sent_apis)
 
     async def _await_failover(self, receiver: JudgingReceiver) -> None:
         """Pause a history until the shared failover is over, and check that its resources have survived."""
