@@ -407,7 +407,8 @@ async def test_a_large_change_is_sent_in_parts_but_a_new_topic_is_not_split(monk
 
 
 @pytest.mark.parametrize(
-    ("event", "gets_kept_requests"), [("none", True), ("new leadership", False), ("too many changes", False)]
+    ("event", "gets_kept_requests"),
+    [("none", True), ("resignation", False), ("new leadership", False), ("too many changes", False)],
 )
 async def test_a_returning_broker_gets_the_requests_up_to_its_fencing_only_if_they_are_not_superseded(
     monkeypatch, event, gets_kept_requests
@@ -422,7 +423,9 @@ async def test_a_returning_broker_gets_the_requests_up_to_its_fencing_only_if_th
             BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=10, fenced=1),
         )
         await wait_all_tasks_blocked()
-        if event == "new leadership":
+        if event == "resignation":
+            channels.stop_all()
+        elif event == "new leadership":
             channels.publish_full(cluster.image, 7)
         elif event == "too many changes":
             with monkeypatch.context() as patch:

@@ -1,6 +1,7 @@
 """Ctrl-C or a timeout ends each blocking call of the fixtures within seconds, although a rule keeps it from ending."""
 
 import signal
+import sys
 import threading
 import time
 from contextlib import contextmanager
@@ -16,11 +17,13 @@ pytestmark = pytest.mark.integration
 LONG_S = 100
 REACTION_S_MAX = 8
 """This is less than the default timeout of every call, so a call cannot pass by running into its own timeout."""
+WAITING_FUNCTIONS = {"wait", "join", "_wait_for_tstate_lock", "poll", "get_events", "_send_message_to_trio"}
+"""The functions of threading, pykraft and trio in which a blocked call sleeps."""
 HOLD = {"hold": True, "times": None, "optional": True}
 
 
 def interrupt(call, is_blocked=None, error=KeyboardInterrupt):
-    """Raise `error` from a signal handler once the call is blocked, by default after 0.1 s, and check that it ends."""
+    """Raise `error` from a signal handler once the call waits and `is_blocked()`, and check that it ends."""
     sent_s, has_ended, caller = [], threading.Event(), threading.get_ident()
 
     def handle(*_):
@@ -30,6 +33,8 @@ def interrupt(call, is_blocked=None, error=KeyboardInterrupt):
         has_ended.wait(0.1)
         if is_blocked is not None:
             poll(lambda: has_ended.is_set() or is_blocked(), LONG_S)
+        # A busy machine may not have brought the call as far as its wait yet.
+        poll(lambda: sys._current_frames()[caller].f_code.co_name in WAITING_FUNCTIONS, 3)
         if not has_ended.is_set():
             sent_s.append(time.monotonic())
             signal.pthread_kill(caller, signal.SIGUSR1)
