@@ -188,6 +188,11 @@ class _Restart(NamedTuple):
     mode: Mode
     discards_log: bool = False
 
+    @classmethod
+    def of(cls, step: Step) -> _Restart:
+        assert step.node is not None
+        return cls(step.node.node_id, step.mode, step.discards_log)
+
 
 class _StallClock:
     """Measures the time since a run last made progress, by executing a step or by a partition catching up."""
@@ -376,7 +381,7 @@ class Runner:
         """
         if step.no_effect is None or step.node is None:
             return step
-        tries = self._tries[_Restart(step.node.node_id, step.mode, step.discards_log)]
+        tries = self._tries[_Restart.of(step)]
         if step.discards_log and step.node.mode is Mode.KRAFT:  # The broker became unchecked during that restart.
             tries = self._tries[_Restart(step.node.node_id, Mode.KRAFT)]
         if tries and trio.current_time() - self._executed_s < NORMAL_RESTART_S:
@@ -440,7 +445,7 @@ class Runner:
         else:
             self._progress.begin("the state of the cluster is being read")
         if step.node is not None:
-            self._tries[_Restart(step.node.node_id, step.mode, step.discards_log)] += 1
+            self._tries[_Restart.of(step)] += 1
             self._executed_s = trio.current_time()
 
     def _announce(self, step: Step) -> None:
@@ -449,7 +454,7 @@ class Runner:
             self._progress.phase = step.phase
         if step.node is not None:
             self._progress.number = len(
-                self._tries.keys() | {_Restart(step.node.node_id, step.mode, step.discards_log)}
+                self._tries.keys() | {_Restart.of(step)}
             )
         if (text := self._describe(step)) != self._approval_prompt:
             if step.no_effect is not None:

@@ -51,6 +51,7 @@ def wait_trimmed(m):
 def test_the_status_blocks_and_the_run_restarts_each_broker_once_more_although_the_trimming_goes_on(m, status):
     found = status(m, *STRICT)
     assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
+    assert list(found["findings"][0]) == ["code", "severity", "subject", "problem", "remedy", "id"]
     assert status(m, *STRICT, "--accept", ID)["verdict"] == "on track"
     planned, prompts = dry_run_of(m), []
     assert "broker 1 and 2" in found[GOAL]["detail"]
