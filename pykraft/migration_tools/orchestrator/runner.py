@@ -453,9 +453,7 @@ class Runner:
         if step.action is not Action.RESTORE_LEADERS:
             self._progress.phase = step.phase
         if step.node is not None:
-            self._progress.number = len(
-                self._tries.keys() | {_Restart.of(step)}
-            )
+            self._progress.number = len(self._tries.keys() | {_Restart.of(step)})
         if (text := self._describe(step)) != self._approval_prompt:
             if step.no_effect is not None:
                 self._progress.report(step.no_effect)

@@ -120,6 +120,7 @@ def test_agents_make_the_further_restart_and_old_ones_are_named(m, monkeypatch, 
 def test_a_wrong_config_on_the_last_broker_stops_the_run_before_that_broker_leads_again(migrated):
     m, lines = migrated("dual-write"), []
     m.broker(1).restart("kraft")
+    m.controller.create_topic("led", assignments=[[2, 1]])
 
     async def findings(*_):
         return [blocker(Code.WRONG_CONFIG, "orders", "differs", "repair it")] if m.broker(2).mode == "kraft" else []

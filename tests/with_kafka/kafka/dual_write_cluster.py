@@ -9,9 +9,10 @@ import json
 import sys
 import time
 from collections import Counter
-from contextlib import closing, contextmanager, redirect_stderr, redirect_stdout
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from pykraft.cli.main import main
 from pykraft.lab import tools
@@ -206,12 +207,19 @@ class Cluster:
             return status["verdict"] == "on track"
 
         waiting.until(is_on_track, "on track", lambda: str(status["stages"]), deadline_s=DEADLINE_S / 2, poll_s=1)
-        with closing(Consumer({"bootstrap.servers": self.bootstrap, "group.id": "test", "log_level": 0})) as consumer:
-            for topic, configs in self._kept.items():
-                offsets = consumer.get_watermark_offsets(TopicPartition(topic, 0), DEADLINE_S)
-                assert (offsets, [*self.overrides(topic)]) == ((0, MESSAGES), [configs] * 2), topic
+        for topic, configs in self._kept.items():
+            assert (self._message_count(topic), [*self.overrides(topic)]) == (MESSAGES, [configs] * 2), topic
         assert [(id_, user) for id_ in self.brokers for user in USERS if not self._logs_in(id_, user)] == []
         return [each["id"] for each in status["findings"]]
+
+    def _message_count(self, topic):
+        """Count without a consumer, whose group would create the topic __consumer_offsets."""
+        client, partition = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0}), TopicPartition(topic, 0)
+
+        def offset(spec):
+            return client.list_offsets({partition: spec}, request_timeout=DEADLINE_S)[partition].result().offset
+
+        return offset(OffsetSpec.latest()) - offset(OffsetSpec.earliest())
 
     def _logs_in(self, broker_id, user):
         login = {"sasl.mechanism": MECHANISM, "sasl.username": user, "sasl.password": PASSWORD}
