@@ -30,7 +30,8 @@ def cluster(tmp_path):
     with before_the_copy(tmp_path) as cluster:
         cluster.create("events", SHORT_RETENTION)
         cluster.create("daily", ONE_DAY)
-        cluster.copy(SNAPSHOTS | {"metadata.max.retention.bytes": 1})
+        # With a single segment, a restarted controller would serve the trimmed records again.
+        cluster.copy(SNAPSHOTS | {"metadata.max.retention.bytes": 1, "metadata.log.segment.ms": 2000})
         cluster.delete("events")
         cluster.delete("daily")
         yield cluster
