@@ -1,10 +1,11 @@
-"""Reads the files that users save: any common encoding, either kind of line end, and a limit on the size."""
+"""Finds and reads the files that users save: any common encoding, either kind of line end, and a limit on the size."""
 
 from __future__ import annotations
 
 import codecs
 import gzip
 import io
+import os
 import zlib
 from collections.abc import Callable, Iterator
 from itertools import chain
@@ -190,3 +191,8 @@ def _utf8_pieces(pieces: Iterator[bytes]) -> Iterator[bytes]:
     else:
         for text in codecs.iterdecode(content, encoding.codec, "replace"):
             yield from io.BytesIO(text.encode())
+
+
+def user_path(text: str) -> Path:
+    """Expand `~` and make the path absolute, so that it also holds for a process in another working directory."""
+    return Path(os.path.expanduser(text)).absolute()

@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from pykraft.common.user_paths import user_path
+from pykraft.common.user_files import user_path
 from pykraft.lab.errors import LabError
 
 VARIABLE: Final = "PYKRAFT_KAFKA_HOME"

@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from pykraft.common import real_time
-from pykraft.common.user_paths import user_path
+from pykraft.common.user_files import user_path
 from pykraft.lab import downloads, programs
 from pykraft.lab.errors import LabError
 from pykraft.protocol.api import releases

@@ -82,7 +82,7 @@ def pytest_configure(config: pytest.Config) -> None:
     for name, options in MARKS.items():
         config.addinivalue_line("markers", f"{name}(**options): options for the fixture {name}: {options}")
     if jar_cache := os.environ.get("PYKRAFT_JARS"):  # Tests often change the working directory.
-        from pykraft.common.user_paths import user_path
+        from pykraft.common.user_files import user_path
 
         environment = pytest.MonkeyPatch()
         environment.setenv("PYKRAFT_JARS", str(user_path(jar_cache)))

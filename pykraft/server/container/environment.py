@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
 
-from pykraft.common.user_paths import user_path
+from pykraft.common.user_files import user_path
 from pykraft.common.wording import some
 from pykraft.config.properties import Properties
 from pykraft.server.container import apache, bitnami
