@@ -149,7 +149,20 @@ def logical_records(
     else:
         single.update(content for content, own in sends.items() if retried_and_reprocessed(own, stored, habits))
     turns = (turn for content in sends.keys() - (single & repeated) for turn in by_turn(sends[content]))
-    return single, any(len(successes(turn)) > 1 and habits.was_delayed(turn[0]) for turn in turns)
+    return single, any(_may_include_retries(turn, habits) for turn in turns)
+
+
+def _may_include_retries(sends: Sequence[Send], habits: Habits) -> bool:
+    """Return whether a record that is repeated on purpose may also have been stored again by a retry.
+
+    That is so if its first send was delayed. It is also so if a later send was, and the next two successes are as close
+    together as those of a retry.
+    """
+    if len(successes(sends)) > 1 and habits.was_delayed(sends[0]):
+        return True
+    ends = [0, *(number for number, send in enumerate(sends, 1) if send.attempt.error is None)]
+    stretches = (sends[start:end] for start, end in zip(ends, ends[2:], strict=False))
+    return any(len(successes(stretch)) > 1 and _may_be_one(stretch, habits) for stretch in stretches)
 
 
 def repeats_as_a_habit(stored: Counter[int], *, on_purpose: int, like_retries: int) -> bool:

@@ -56,7 +56,7 @@ def test_a_retry_with_a_new_timestamp_is_detected_as_a_duplicate_by_its_content(
 
 
 @pytest.mark.parametrize(
-    ("others", "found"), [(range(9), ["duplicated"]), ("aaaaaaaaa", []), ("bbccddefg", ["duplicated?"])]
+    ("others", "found"), [(range(9), ["duplicated"]), ("aaaaaaaaa", ["duplicated?"]), ("bbccddefg", ["duplicated?"])]
 )
 def test_a_value_resent_after_a_timeout_is_reported_as_duplicated_if_all_other_values_are_unique(w, others, found):
     for each in others:
@@ -323,3 +323,18 @@ def test_a_finding_blames_only_a_fault_that_took_effect_and_could_cause_it(w):
     assert [each.fault for each in findings_of(w.writes(), impossible, 0)] == [None, None]
     [found] = merged(findings_of(w.writes(), [injected(lost), *impossible], 0))
     assert (found.records, found.fault) == (2, "Produce requests lose their response (once)")
+
+
+@pytest.mark.parametrize(("pause_s", "is_doubted"), [(0.01, True), (5, False)])
+def test_equal_records_in_a_burst_after_a_failure_may_be_retries_although_the_record_is_also_a_heartbeat(
+    w, pause_s, is_doubted
+):
+    w.fill(4)
+    w.send("alive")
+    w.now_s += 5
+    w.send("alive", "NOT_LEADER_OR_FOLLOWER")
+    w.now_s += 5
+    for _ in range(3):
+        w.send("alive")
+        w.now_s += pause_s
+    assert ("duplicated?" in kinds(w.writes())) == is_doubted
