@@ -91,11 +91,12 @@ def store_claims() -> None:
 def store_rejected_write() -> None:
     """Save a log and its znodes while one config is rejected, so that a later topic is ahead of `/migration`."""
     from pykraft.testing import kafka_migration
-    from pykraft.zookeeper.fake.server import Fault, FaultKind, On
+    from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 
     with kafka_migration(simulated=True, topics={"orders": 1}) as m:
         (directory,) = m.controllers.log_dirs
         m.advance("dual-write")
+        assert isinstance(m.zookeeper, FakeZooKeeper)
         m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, "/config/topics/orders", times=1_000))
         m.controller.alter_configs({"retention.ms": 777}, topic="orders")
         m.controller.create_topic("later")
