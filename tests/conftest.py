@@ -155,7 +155,7 @@ def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] 
 
 @pytest.fixture
 def rewrite(request: pytest.FixtureRequest) -> bool:
-    """Whether `--rewrite` was given, which regenerates the traces in scenario files (tests/scenarios/runner.py)."""
+    """Whether `--rewrite` was given, which regenerates the traces in scenario files (tests/support/trace_files)."""
     return bool(request.config.getoption("--rewrite"))
 
 

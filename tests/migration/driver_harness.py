@@ -1,7 +1,8 @@
 """Runs a migration driver in isolation, with a simulated ZooKeeper and log, for unit tests and scenario files.
 
-The scenario files are `scenarios/*.txt`, and `tests/scenarios/runner.py` explains their format. The driver belongs to
-controller 3000. Its clock starts at 1000 ms and advances only with `wait`. Optional arguments are in brackets.
+The scenario files are `scenarios/*.txt`, and `tests/support/trace_files/runner.py` explains their format. The driver
+belongs to controller 3000. Its clock starts at 1000 ms and advances only with `wait`. Optional arguments are in
+brackets.
 
 General commands:
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.migration.driver_harness import DriverHarness
-from tests.scenarios.runner import check, scenarios
+from tests.support.trace_files.runner import check, scenarios
 
 
 @scenarios(__file__)

@@ -1,8 +1,9 @@
 """Runs a single `RaftNode` with a fake log, for scenario files.
 
-The scenario files are `scenarios/*.txt`, and `tests/scenarios/runner.py` explains their format. The node has id 3000
-and is the only voter. Its clock starts at 0 ms and advances only with `wait`. Requests get the tokens 1, 2, and so on.
-Optional arguments are in brackets. By default, a request comes from a peer with the same epoch and log as the node.
+The scenario files are `scenarios/*.txt`, and `tests/support/trace_files/runner.py` explains their format. The node has
+id 3000 and is the only voter. Its clock starts at 0 ms and advances only with `wait`. Requests get the tokens 1, 2, and
+so on. Optional arguments are in brackets. By default, a request comes from a peer with the same epoch and log as the
+node.
 
     start [log=1,1,4] [snapshot=2]      start a node whose records have these leader epochs, with a snapshot of the
                                         first two records

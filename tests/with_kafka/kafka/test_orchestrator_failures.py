@@ -1,7 +1,8 @@
 """Runs `pykraft migration run` and `agent` as processes against real brokers and controllers, and injects failures.
 
 Each kind of failure gets a whole migration. No message may be lost, and no partition may fall below
-min.insync.replicas. Every build runs the same cases with simulated nodes in tests/rehearsal/test_simulated_nodes.py.
+min.insync.replicas. Every build runs the same cases with simulated nodes in
+tests/migration_tools/orchestrator/test_simulated_nodes.py.
 """
 
 from __future__ import annotations

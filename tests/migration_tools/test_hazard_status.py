@@ -13,8 +13,8 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.server import snapshots
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
+from tests.migration_tools.dual_write import DEADLINE_S, SNAPSHOTS, drop_a_write, dry_run_of, idle_until_a_snapshot
 from tests.support.waiting import until
-from tests.testing.migration.dual_write import DEADLINE_S, SNAPSHOTS, drop_a_write, dry_run_of, idle_until_a_snapshot
 from tools.public_api.samples import send_request
 
 pytestmark = pytest.mark.integration

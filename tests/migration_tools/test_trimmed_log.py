@@ -16,8 +16,8 @@ from pykraft.migration_tools.tasks import background_tasks
 from pykraft.server import snapshots
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.zookeeper_access import connected
+from tests.migration_tools.dual_write import DEADLINE_S, SNAPSHOTS, dry_run_of
 from tests.support.waiting import until
-from tests.testing.migration.dual_write import DEADLINE_S, SNAPSHOTS, dry_run_of
 
 pytestmark = pytest.mark.integration
 STRICT = "--max-lag", "0"

@@ -11,9 +11,8 @@ from pykraft.migration_tools.zk_comparison import missing_operations
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
 from pykraft.zookeeper import paths
-
-from .random_changes import random_change
-from .zk_sides import EPOCH, TOPIC, Sides, config, topic, topic_id
+from tests.migration.random_changes import random_change
+from tests.migration.zk_sides import EPOCH, TOPIC, Sides, config, topic, topic_id
 
 
 async def compared(sides, before_reading, settle_s=0):

@@ -26,8 +26,8 @@ from typing import Any, Protocol, get_args, get_origin
 import msgspec
 import pytest
 
-from tests.scenarios.describe import describe
-from tests.scenarios.describe import text as text_of
+from tests.support.trace_files.describe import describe
+from tests.support.trace_files.describe import text as text_of
 
 
 class Harness(Protocol):

@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.scenarios.describe import describe
-from tests.scenarios.runner import check
+from tests.support.trace_files.describe import describe
+from tests.support.trace_files.runner import check
 
 
 class Colour(Enum):
