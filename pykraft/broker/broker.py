@@ -19,11 +19,7 @@ import trio
 
 from pykraft.broker.background import BackgroundLoop
 from pykraft.broker.clients import ClientService
-from pykraft.broker.controller_client.channel import (
-    BACKOFF_S_MIN,
-    REQUEST_TIMEOUT_S,
-    is_from_standby,
-)
+from pykraft.broker.controller_client.channel import BACKOFF_S_MIN, REQUEST_TIMEOUT_S, is_from_standby
 from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.broker.mode import BrokerMode

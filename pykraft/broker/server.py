@@ -11,9 +11,7 @@ import trio
 
 from pykraft.broker.background import BackgroundLoop
 from pykraft.broker.clients import ClientService
-from pykraft.broker.controller_client.channel import (
-    ControllerChannel,
-)
+from pykraft.broker.controller_client.channel import ControllerChannel
 from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
 from pykraft.broker.network.listener import BrokerListener

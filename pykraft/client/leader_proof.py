@@ -9,13 +9,7 @@ from typing import Final
 
 import trio
 
-from pykraft.client.quorum import (
-    NodeRequestError,
-    QuorumFacts,
-    connected,
-    describe_controllers,
-    described_quorum,
-)
+from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected, describe_controllers, described_quorum
 from pykraft.common.polling import async_poll
 from pykraft.security.client import ClientSecurity
 

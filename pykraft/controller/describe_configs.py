@@ -12,11 +12,7 @@ from pykraft.common.java.numbers import parse_integer
 from pykraft.common.topic_names import topic_name_problem
 from pykraft.config.values import ConfigType, ConfigValueError, parse_value, value_text
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
-from pykraft.controller.configs.broker_definitions import (
-    REPLICATION_QUOTAS,
-    broker_config_synonyms,
-    broker_config_type,
-)
+from pykraft.controller.configs.broker_definitions import REPLICATION_QUOTAS, broker_config_synonyms, broker_config_type
 from pykraft.controller.configs.client_metrics import CLIENT_METRICS_CONFIGS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import (

@@ -11,12 +11,7 @@ from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.options import Delay, description, frequency
 from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.zookeeper.errors import ZkCode
-from pykraft.zookeeper.gated_port import (
-    BrokenConnectionError,
-    ZooKeeperAclReads,
-    ZooKeeperReads,
-    ZooKeeperTransaction,
-)
+from pykraft.zookeeper.gated_port import BrokenConnectionError, ZooKeeperAclReads, ZooKeeperReads, ZooKeeperTransaction
 from pykraft.zookeeper.port import OK_RESULT, Check, Create, Delete, GetChildren, GetData, OpResult, ReadError, SetData
 
 Deliver: TypeAlias = Callable[[Any], Awaitable[Any]]

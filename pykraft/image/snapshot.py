@@ -15,11 +15,7 @@ from pykraft.errors import PykraftError
 from pykraft.image.delta import KEYED, MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MINIMUM_BOOTSTRAP_VERSION, MetadataVersion
-from pykraft.image.model import (
-    PartitionRegistration,
-    TopicImage,
-    ZkMigrationState,
-)
+from pykraft.image.model import PartitionRegistration, TopicImage, ZkMigrationState
 from pykraft.image.records import (
     access_control_entry_record,
     delegation_token_record,

@@ -13,15 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from pykraft.log.batch import (
-    BATCH_BYTES_MAX,
-    HEADER_SIZE,
-    LENGTH_OVERHEAD,
-    MAGIC,
-    batch_crc,
-    check_header,
-    read_header,
-)
+from pykraft.log.batch import BATCH_BYTES_MAX, HEADER_SIZE, LENGTH_OVERHEAD, MAGIC, batch_crc, check_header, read_header
 from pykraft.log.checkpoint import DAMAGED_SUFFIX
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError, CorruptLogError

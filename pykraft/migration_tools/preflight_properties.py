@@ -23,11 +23,7 @@ from pykraft.config.properties import Properties
 from pykraft.controller.configs.kafka_checks import invalid_values, kafka_rejection_reasons, out_of_range
 from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
-from pykraft.image.metadata_version import (
-    MetadataVersion,
-    UnknownMetadataVersionError,
-    metadata_version_from_text,
-)
+from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
 from pykraft.migration.passwords import SecretForm
 from pykraft.migration.preconditions import contents_without_record
 from pykraft.migration_tools.codes import Code

@@ -19,11 +19,7 @@ from pykraft.server.node import Node
 from pykraft.server.node_thread import NodeThread
 from pykraft.testing import admin
 from pykraft.testing.controller_thread import ControllerThread
-from pykraft.testing.errors import (
-    ControllerEndedError,
-    ControllerError,
-    RejectedError,
-)
+from pykraft.testing.errors import ControllerEndedError, ControllerError, RejectedError
 from pykraft.testing.state import HandleState
 
 STALLED_READ_S: Final = 2.0

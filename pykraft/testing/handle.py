@@ -32,11 +32,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.server.diagnostics import diagnostic_interceptor
 from pykraft.testing.controller_group import ControllerGroup
 from pykraft.testing.controller_thread import START_TIMEOUT_S, ControllerThread
-from pykraft.testing.errors import (
-    ControllerEndedError,
-    ImpossibleWaitError,
-    WaitTimeoutError,
-)
+from pykraft.testing.errors import ControllerEndedError, ImpossibleWaitError, WaitTimeoutError
 from pykraft.testing.history import Mark
 from pykraft.testing.migration_control import MigrationControl
 from pykraft.testing.searches import EventSearch, ImageCondition, RequestSearch

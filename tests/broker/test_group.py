@@ -9,16 +9,7 @@ from itertools import count
 
 import pytest
 
-from pykraft.broker.groups.group import (
-    COMPLETING,
-    EMPTY,
-    PREPARING,
-    STABLE,
-    Group,
-    GroupSettings,
-    Join,
-    Respond,
-)
+from pykraft.broker.groups.group import COMPLETING, EMPTY, PREPARING, STABLE, Group, GroupSettings, Join, Respond
 from pykraft.broker.groups.offsets_topic import GroupRecord, OffsetRecord, decode_record, encode_record
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.protocol.messages.group_metadata_key import GroupMetadataKey

@@ -5,13 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration.propagator import (
-    LEADER_DURING_DELETE,
-    ControlRequest,
-    ControlRequests,
-    Propagator,
-    RequestType,
-)
+from pykraft.migration.propagator import LEADER_DURING_DELETE, ControlRequest, ControlRequests, Propagator, RequestType
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData

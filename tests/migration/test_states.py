@@ -7,12 +7,7 @@ from random import Random
 import pytest
 
 from pykraft.migration.driver import MigrationDriver
-from pykraft.migration.states import (
-    EMPTY,
-    TRANSITIONS,
-    IllegalTransitionError,
-    Trigger,
-)
+from pykraft.migration.states import EMPTY, TRANSITIONS, IllegalTransitionError, Trigger
 from pykraft.migration.states import MigrationDriverState as S
 from pykraft.zookeeper import znodes
 

@@ -6,14 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pykraft.raft.divergence import (
-    Diverging,
-    SnapshotNeeded,
-    Valid,
-    Verdict,
-    fetch_verdict,
-    validate_offset_and_epoch,
-)
+from pykraft.raft.divergence import Diverging, SnapshotNeeded, Valid, Verdict, fetch_verdict, validate_offset_and_epoch
 from tests.raft.quorum_samples import FactLog
 from tests.support.situations import reached
 

@@ -10,26 +10,9 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.raft.config import VoterSetError
-from pykraft.raft.events import (
-    AppendControlRecords,
-    PersistQuorumState,
-    ResignRequested,
-    Started,
-)
+from pykraft.raft.events import AppendControlRecords, PersistQuorumState, ResignRequested, Started
 from pykraft.raft.roles import Role
-from tests.raft.quorum_samples import (
-    NODE,
-    FactLog,
-    ask,
-    describe,
-    fetch,
-    led,
-    node,
-    of,
-    partition,
-    received,
-    stored,
-)
+from tests.raft.quorum_samples import NODE, FactLog, ask, describe, fetch, led, node, of, partition, received, stored
 
 # Starting
 

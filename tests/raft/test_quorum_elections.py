@@ -11,17 +11,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.raft.events import AppendControlRecords, Reply
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
-from tests.raft.quorum_samples import (
-    NODE,
-    ask,
-    begin,
-    end,
-    led,
-    of,
-    partition,
-    received,
-    vote,
-)
+from tests.raft.quorum_samples import NODE, ask, begin, end, led, of, partition, received, vote
 
 # Vote
 

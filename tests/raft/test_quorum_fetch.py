@@ -10,18 +10,7 @@ import pytest
 from pykraft.protocol.errors import ErrorCode
 from pykraft.raft import node as node_module
 from pykraft.raft.events import ReplyFetch
-from tests.raft.quorum_samples import (
-    CLUSTER,
-    NODE,
-    FactLog,
-    ask,
-    caught_up,
-    fetch,
-    led,
-    of,
-    partition,
-    received,
-)
+from tests.raft.quorum_samples import CLUSTER, NODE, FactLog, ask, caught_up, fetch, led, of, partition, received
 
 # Fetch: errors
 

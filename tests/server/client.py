@@ -13,11 +13,7 @@ from pykraft.protocol.api import ApiKey, spec
 from pykraft.protocol.frame import decode_response, encode_request
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
-from pykraft.protocol.messages.broker_registration_request import (
-    BrokerRegistrationRequestData,
-    Feature,
-    Listener,
-)
+from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData

@@ -18,14 +18,7 @@ from pykraft.zookeeper.errors import (
     ZkCode,
 )
 from pykraft.zookeeper.gated_port import BreakablePort
-from pykraft.zookeeper.ops import (
-    ensure_paths,
-    get_children,
-    get_data,
-    make_path,
-    require_applied,
-    set_data,
-)
+from pykraft.zookeeper.ops import ensure_paths, get_children, get_data, make_path, require_applied, set_data
 from pykraft.zookeeper.port import (
     ANY_VERSION,
     UNKNOWN_VERSION,

@@ -8,14 +8,7 @@ import pytest
 from pykraft.common.formats import FormatVersionError
 from pykraft.zookeeper import dump, paths
 from pykraft.zookeeper.acls import WORLD_ALL, ZkAcl
-from pykraft.zookeeper.dump import (
-    Ephemerals,
-    ZnodeDump,
-    dump_tree,
-    load_tree,
-    tree_from_json,
-    tree_to_json,
-)
+from pykraft.zookeeper.dump import Ephemerals, ZnodeDump, dump_tree, load_tree, tree_from_json, tree_to_json
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.zookeeper.ops import get_data

@@ -11,12 +11,7 @@ from collections.abc import Collection
 from typing import Final
 
 from pykraft.broker.context import ClientContext
-from pykraft.broker.metadata.metadata_cache import (
-    controller_id,
-    missing_topic_error,
-    nodes,
-    offline_replicas,
-)
+from pykraft.broker.metadata.metadata_cache import controller_id, missing_topic_error, nodes, offline_replicas
 from pykraft.broker.registry import handles
 from pykraft.broker.topic_creation import TopicCreator
 from pykraft.common.topic_names import INTERNAL_TOPICS

@@ -5,13 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 
-from pykraft.cli.cluster_common import (
-    check_security_files,
-    image_options,
-    image_reader,
-    zookeeper,
-    zookeeper_option,
-)
+from pykraft.cli.cluster_common import check_security_files, image_options, image_reader, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, in_trio, json_option, say
 from pykraft.image.model import ZkMigrationState
 from pykraft.log_tools.reader import StoredLog

@@ -46,10 +46,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
-from pykraft.protocol.messages.create_topics_request import (
-    CreatableTopic,
-    CreateTopicsRequestData,
-)
+from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 
 GROUP: Final = Group[Controller]("C-HB", "BrokerHeartbeat and fencing", runs=in_rounds)
 

@@ -7,15 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final, NamedTuple, TypeVar
 
-from pykraft.conformance.case import (
-    FailedError,
-    expect,
-    expect_equal,
-    fields_differ,
-    if_possible,
-    require,
-    setting_up,
-)
+from pykraft.conformance.case import FailedError, expect, expect_equal, fields_differ, if_possible, require, setting_up
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.metadata_log import LOG
 from pykraft.conformance.controller.rejections import changing_nothing

@@ -6,17 +6,7 @@ from collections.abc import Iterator
 from itertools import product
 from typing import Any, Final
 
-from pykraft.conformance.case import (
-    Group,
-    Level,
-    Option,
-    SkippedError,
-    expect,
-    expect_errors,
-    on,
-    one_of,
-    require,
-)
+from pykraft.conformance.case import Group, Level, Option, SkippedError, expect, expect_errors, on, one_of, require
 from pykraft.conformance.controller.metadata_log import metadata_partition
 from pykraft.conformance.controller.quorum_requests import (
     begin_epoch,

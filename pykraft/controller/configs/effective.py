@@ -17,11 +17,7 @@ from pykraft.config.values import ConfigValueError, is_enabled, parse_value
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS, applicable_dynamic_configs
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.release_definitions import ConfigDefinition, Synonym
-from pykraft.controller.configs.topic_definitions import (
-    TopicConfigRules,
-    listed_topic_configs,
-    topic_configs,
-)
+from pykraft.controller.configs.topic_definitions import TopicConfigRules, listed_topic_configs, topic_configs
 from pykraft.controller.configs.topic_values import topic_integer
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage

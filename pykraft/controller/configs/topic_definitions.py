@@ -6,11 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from pykraft.common.java.text import is_true
-from pykraft.config.values import (
-    ConfigValue,
-    ConfigValueError,
-    invalid_value,
-)
+from pykraft.config.values import ConfigValue, ConfigValueError, invalid_value
 from pykraft.controller.configs.release_definitions import ConfigDefinition, Definitions, definitions
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 

@@ -20,11 +20,7 @@ from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.quotas import alter_client_quotas, host_names
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_client_quotas_request import AlterClientQuotasRequestData
-from pykraft.protocol.messages.alter_client_quotas_response import (
-    AlterClientQuotasResponseData,
-    EntityData,
-    EntryData,
-)
+from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQuotasResponseData, EntityData, EntryData
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, RequestError
 from pykraft.server.worker_threads import HOST_NAMES

@@ -20,14 +20,7 @@ from pykraft.controller.releases import DEFAULT_RELEASE, RELEASES, Release
 from pykraft.controller.secrets import is_secret_config
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MINIMUM_BOOTSTRAP_VERSION
-from pykraft.image.model import (
-    Acl,
-    BrokerRegistration,
-    ConfigResource,
-    ResourceType,
-    TopicPartition,
-    ZkMigrationState,
-)
+from pykraft.image.model import Acl, BrokerRegistration, ConfigResource, ResourceType, TopicPartition, ZkMigrationState
 from pykraft.security.settings import ANONYMOUS
 from pykraft.testing.cluster_layout import SESSION_TIMEOUT_MS, BrokerSpec, broker_places, release_named
 

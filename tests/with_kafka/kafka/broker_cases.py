@@ -24,10 +24,7 @@ from pykraft.protocol.messages.alter_partition_request import (
     PartitionData,
     TopicData,
 )
-from pykraft.protocol.messages.assign_replicas_to_dirs_request import (
-    AssignReplicasToDirsRequestData,
-    DirectoryData,
-)
+from pykraft.protocol.messages.assign_replicas_to_dirs_request import AssignReplicasToDirsRequestData, DirectoryData
 from pykraft.protocol.messages.assign_replicas_to_dirs_request import PartitionData as DirectoryPartition
 from pykraft.protocol.messages.assign_replicas_to_dirs_request import TopicData as DirectoryTopic
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData

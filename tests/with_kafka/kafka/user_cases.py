@@ -27,9 +27,7 @@ from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestD
 from pykraft.protocol.messages.describe_client_quotas_request import DescribeClientQuotasRequestData
 from pykraft.protocol.messages.describe_delegation_token_request import DescribeDelegationTokenRequestData
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData, PartitionData, TopicData
-from pykraft.protocol.messages.describe_user_scram_credentials_request import (
-    DescribeUserScramCredentialsRequestData,
-)
+from pykraft.protocol.messages.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequestData
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData

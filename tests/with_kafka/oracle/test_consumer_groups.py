@@ -8,14 +8,7 @@ import pytest
 
 from pykraft.broker.groups.consumer.assignors import ASSIGNORS, Subscriber
 from pykraft.broker.groups.consumer.records import changes
-from pykraft.broker.groups.consumer.state import (
-    ClassicProtocols,
-    Matches,
-    MemberState,
-    Ownership,
-    State,
-    Subscription,
-)
+from pykraft.broker.groups.consumer.state import ClassicProtocols, Matches, MemberState, Ownership, State, Subscription
 from pykraft.broker.patterns.characters import scripts
 from pykraft.broker.patterns.matching import matching
 from pykraft.controller.errors import ApiError

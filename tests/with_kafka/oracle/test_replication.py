@@ -38,9 +38,7 @@ from pykraft.protocol.messages import (
     update_features_request,
 )
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature
-from pykraft.protocol.messages.create_topics_request import (
-    CreateTopicsRequestData,
-)
+from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
 from pykraft.protocol.uuids import uuid_to_text
 from tests.controller.cluster import CLUSTER_ID, SESSION_MS
 from tests.support.profile import NIGHTLY

@@ -6,16 +6,7 @@ from functools import partial
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from pykraft.conformance.case import (
-    FailedError,
-    Group,
-    Level,
-    Option,
-    SkippedError,
-    decisive,
-    defect,
-    omit,
-)
+from pykraft.conformance.case import FailedError, Group, Level, Option, SkippedError, decisive, defect, omit
 from pykraft.conformance.controller.histories.findings import FAILOVER, Finding, Outcome
 from pykraft.conformance.controller.histories.invariants import INVARIANTS
 from pykraft.conformance.controller.histories.operations import OPERATIONS, Aspect, Operation

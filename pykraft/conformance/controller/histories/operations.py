@@ -6,15 +6,10 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from pykraft.conformance.controller.histories.contracts.entry import (
-    Entry,
-)
+from pykraft.conformance.controller.histories.contracts.entry import Entry
 from pykraft.conformance.controller.histories.step import Step
 from pykraft.controller.election import ElectionType
-from pykraft.image.model import (
-    PartitionRegistration,
-    ResourceType,
-)
+from pykraft.image.model import PartitionRegistration, ResourceType
 from pykraft.protocol.api import ApiKey
 
 

@@ -14,12 +14,8 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import asdict, replace
 
 from pykraft.conformance.controller.histories.contracts import entries_of
-from pykraft.conformance.controller.histories.contracts.entry import (
-    Entry,
-)
-from pykraft.conformance.controller.histories.generator.configs import (
-    UNCLEAN,
-)
+from pykraft.conformance.controller.histories.contracts.entry import Entry
+from pykraft.conformance.controller.histories.generator.configs import UNCLEAN
 from pykraft.conformance.controller.histories.shutdowns import Shutdowns
 from pykraft.conformance.controller.histories.state import State, Subject, own_image
 from pykraft.conformance.controller.histories.step import Check, Step, same, same_fields
@@ -42,10 +38,7 @@ from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.scram import alter_user_scram_credentials
 from pykraft.controller.topics import create_topics, delete_topics
 from pykraft.controller.unregister import unregister_broker
-from pykraft.image.model import (
-    BrokerRegistration,
-    PartitionRegistration,
-)
+from pykraft.image.model import BrokerRegistration, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

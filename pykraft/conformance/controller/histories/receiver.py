@@ -21,9 +21,7 @@ from pykraft.conformance.controller.histories.contracts import entries_of
 from pykraft.conformance.controller.histories.contracts.entry import Entry, scope_of
 from pykraft.conformance.controller.histories.findings import Certainty, Finding, Outcome, failure_of
 from pykraft.conformance.controller.histories.generator.brokers import report_offsets
-from pykraft.conformance.controller.histories.generator.configs import (
-    UNCLEAN,
-)
+from pykraft.conformance.controller.histories.generator.configs import UNCLEAN
 from pykraft.conformance.controller.histories.generator.history import History, Resources
 from pykraft.conformance.controller.histories.judge import judge
 from pykraft.conformance.controller.histories.operations import Aspect, operation_of
@@ -38,10 +36,7 @@ from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.rows import text
 from pykraft.conformance.wire import unanswered
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import (
-    ResourceType,
-    ZkMigrationState,
-)
+from pykraft.image.model import ResourceType, ZkMigrationState
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

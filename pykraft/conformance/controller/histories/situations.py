@@ -5,16 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-from pykraft.conformance.controller.histories.contracts.entry import (
-    Entry,
-)
+from pykraft.conformance.controller.histories.contracts.entry import Entry
 from pykraft.conformance.controller.histories.operations import named_partitions
 from pykraft.conformance.controller.histories.step import Step
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import (
-    NO_LEADER,
-    PartitionRegistration,
-)
+from pykraft.image.model import NO_LEADER, PartitionRegistration
 
 
 class Situation(NamedTuple):

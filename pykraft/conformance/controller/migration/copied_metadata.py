@@ -43,11 +43,7 @@ from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeepe
 from pykraft.controller.authorizer import PatternType
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import (
-    DelegationToken,
-    ScramCredential,
-    ZkMigrationState,
-)
+from pykraft.image.model import DelegationToken, ScramCredential, ZkMigrationState
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord

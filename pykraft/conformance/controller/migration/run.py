@@ -14,14 +14,7 @@ import trio
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
 from pykraft.common.address import HostPort
 from pykraft.common.polling import async_poll
-from pykraft.conformance.case import (
-    FailedError,
-    SkippedError,
-    expect_errors,
-    if_possible,
-    require,
-    setting_up,
-)
+from pykraft.conformance.case import FailedError, SkippedError, expect_errors, if_possible, require, setting_up
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.configs import ConfigOperation, alter, change
 from pykraft.conformance.controller.effects import fenced_since

@@ -7,13 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pykraft.zookeeper import paths
-from pykraft.zookeeper.ops import (
-    ensure_paths,
-    get_children_many,
-    get_data,
-    get_data_many,
-    require_applied,
-)
+from pykraft.zookeeper.ops import ensure_paths, get_children_many, get_data, get_data_many, require_applied
 from pykraft.zookeeper.port import ANY_VERSION, ChildrenResult, Create, DataResult, SetData, ZooKeeperPort
 
 

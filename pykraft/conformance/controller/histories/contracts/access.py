@@ -8,23 +8,14 @@ from typing import Any, Final
 
 from msgspec.structs import astuple
 
-from pykraft.conformance.controller.histories.contracts.entry import (
-    Entry,
-    first_problem,
-    listed,
-    result_for,
-)
+from pykraft.conformance.controller.histories.contracts.entry import Entry, first_problem, listed, result_for
 from pykraft.conformance.controller.histories.generator.access import QUOTAS
 from pykraft.conformance.controller.histories.state import Subject
 from pykraft.conformance.controller.histories.step import Check, Step, same, same_fields
 from pykraft.controller.acl_filters import AclFilter
 from pykraft.controller.authorizer import AclResourceType
 from pykraft.controller.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism, scram_keys
-from pykraft.image.model import (
-    Acl,
-    ScramCredential,
-    ScramKey,
-)
+from pykraft.image.model import Acl, ScramCredential, ScramKey
 
 _ACL_FIELDS: Final = Acl.__struct_fields__
 

@@ -6,12 +6,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
-from pykraft.conformance.controller.histories.contracts.entry import (
-    Entry,
-    first_problem,
-    listed,
-    result_for,
-)
+from pykraft.conformance.controller.histories.contracts.entry import Entry, first_problem, listed, result_for
 from pykraft.conformance.controller.histories.generator.configs import (
     INVALID_VALUE,
     LISTS,
@@ -22,10 +17,7 @@ from pykraft.conformance.controller.histories.generator.configs import (
 from pykraft.conformance.controller.histories.state import Subject
 from pykraft.conformance.controller.histories.step import Check, Step, same
 from pykraft.controller.alter_configs import OpType
-from pykraft.image.model import (
-    ConfigResource,
-    ResourceType,
-)
+from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.records.config_record import ConfigRecord
 
