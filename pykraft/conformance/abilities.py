@@ -119,13 +119,14 @@ def abilities(results: Sequence[Result]) -> list[Ability]:
         proofs, details = ([by_id[id_] for id_ in each.split() if id_ in by_id] for each in ids)
         cases = [each.id for each in (*proofs, *details)]
         lacking = [each for each in proofs if each.verdict not in (Verdict.PASS, Verdict.WARN)]
+        departures = [id_ for id_ in cases if by_id[id_].verdict in _NOT_PASSED]
         if len(proofs) - len(lacking) >= (len(ids[0].split()) if name in NEEDS_ALL else 1):
-            departures = [id_ for id_ in cases if by_id[id_].verdict in _NOT_PASSED]
             found.append(Ability(name, True, ", ".join(departures), cases, departures))
-        elif lacking:
-            found.append(Ability(name, *_why_not(lacking), cases))
         elif proofs:
-            found.append(Ability(name, None, _NOT_SELECTED, cases))
+            works, why = _why_not(lacking) if lacking else (None, _NOT_SELECTED)
+            if works is None and departures:
+                why += f"; fails {', '.join(departures)}"
+            found.append(Ability(name, works, why, cases))
     for name, names in COMBINED.items():
         if parts := [each for each in found if each.name in names]:
             found.append(_combined(name, parts))

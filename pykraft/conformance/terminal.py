@@ -47,6 +47,7 @@ _SHOWN: Final[Mapping[Verdict, tuple[str, str]]] = {
 _IN_FULL: Final = (Verdict.WARN, Verdict.FAIL, Verdict.ERROR)
 _INDENT: Final = " " * 6
 _WIDTH: Final = 100
+_OWN_NAMES: Final = re.compile(r"\d{7,}|(pykraft-[a-z]+|topic)-\d+")
 REASONS_MAX: Final = 4
 """The number of skip reasons in the summary. The rarest reasons are left out."""
 NEXT_MAX: Final = {WRONG: 5, MISSING: 3, WARNINGS: 1}
@@ -229,13 +230,13 @@ def _groups(report: Report, *, verbose: bool) -> Iterator[Line]:
 def _partial_passes(report: Report) -> Iterator[Line]:
     """Yield each note of the passed cases once, with the ids of its cases.
 
-    Notes that differ only in their numbers, such as the ids of each case's brokers, count as the same note.
+    Notes that differ only in the ids of each case's own brokers, or in the names of its topics, count as the same note.
     """
     alike: dict[str, dict[str, str]] = {}
     for result in report.cases:
         if result.verdict is Verdict.PASS and result.reason:
             for note in _notes_of(result.reason):
-                alike.setdefault(re.sub(r"\d+", "", note), {})[result.id] = note
+                alike.setdefault(_OWN_NAMES.sub("", note), {})[result.id] = note
     for notes in alike.values():
         yield [("passed", "good"), (f", but {next(iter(notes.values()))}", "")]
         yield from ([(f"  {line}", "quiet")] for line in _wrapped(list(notes)))

@@ -42,6 +42,12 @@ def test_a_wrong_election_is_a_fault_of_the_ability_to_elect_and_of_no_other(fai
     assert (faulty.name, faulty.works, faulty.departures) == ("elect partition leaders", True, [failed])
 
 
+def test_an_ability_whose_main_case_was_skipped_names_its_failed_cases():
+    skipped = result(REQUIRED["C-TIM-05"], Verdict.SKIP, reason="--disruptive")
+    (ability,) = abilities([skipped, result(REQUIRED["C-VOT-03"], Verdict.FAIL)])
+    assert (ability.works, "C-VOT-03" in ability.reason) == (None, True)
+
+
 @pytest.mark.parametrize("verbose", [False, True])
 def test_a_note_that_several_cases_have_is_printed_once_with_their_ids(verbose):
     notes = {

@@ -14,6 +14,7 @@ from pykraft.conformance.case import FailedError, on
 from pykraft.conformance.controller.partitions import expect_partition
 from pykraft.conformance.report import Verdict, outcome
 from pykraft.log.batch import encode_batch
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.fetch_response import PartitionData
 from tests.conformance.broker_runs import OTHER_TOPIC_DEFAULTS
 from tests.conformance.controller_runs import CASES, RELEASE, run_case
@@ -73,6 +74,8 @@ def test_a_forwarded_deletion_may_be_denied_only_by_a_controller_with_an_authori
     assert "authorizer.class.name" in result.reason
     with pykraft.testing.controller(release=str(RELEASE)) as c:
         assert run_case([c], RELEASE, BY_ID["C-ENV-06"], DENIAL).verdict is Verdict.FAIL
+        without_acls = {key: versions for key, versions in RELEASE.apis.items() if key != ApiKey.DESCRIBE_ACLS}
+        assert run_case([c], RELEASE, BY_ID["C-ENV-06"], DENIAL, listed=without_acls).verdict is Verdict.FAIL
 
 
 def test_a_wrong_list_of_eligible_leaders_is_a_failure_that_names_the_field():
@@ -83,7 +86,9 @@ def test_a_wrong_list_of_eligible_leaders_is_a_failure_that_names_the_field():
 BATCH = encode_batch([b"value"], base_offset=0, leader_epoch=0, timestamp_ms=0)
 
 
-@pytest.mark.parametrize("records", [b"value", BATCH[:-1], BATCH[:-1] + b"\1", b"\xff" * 70 + BATCH])
+@pytest.mark.parametrize(
+    "records", [b"value", BATCH[:-1], BATCH[:-1] + b"\1", b"\xff" * 70 + BATCH], ids=["short", "cut", "crc", "length"]
+)
 async def test_damaged_fetched_records_are_a_failure_of_the_broker(records):
     async def fetch(_):
         return PartitionData(records=records)

@@ -91,16 +91,16 @@ async def _expect_deletion(controller: Controller, name: str, version: int, erro
     for principal in PRINCIPAL, ANONYMOUS:
         envelope = await forward(controller, client_frame(deletion_by_name([name], version), version), principal)
         result = only(inner_response(envelope, ApiKey.DELETE_TOPICS, version).responses)
-        if result.error_code != ErrorCode.TOPIC_AUTHORIZATION_FAILED or await _has_no_authorizer(controller):
+        if result.error_code != ErrorCode.TOPIC_AUTHORIZATION_FAILED or not await _has_authorizer(controller):
             expect(result, error_code=error_code)
             return
     omit("a permitted deletion", SkippedError("authorizer.class.name denies it to User:a and User:ANONYMOUS"))
 
 
-async def _has_no_authorizer(controller: Controller) -> bool:
-    """Return whether the controller says that it has no authorizer, so that it must not deny a request."""
+async def _has_authorizer(controller: Controller) -> bool:
+    """Return whether DescribeAcls shows an authorizer, without which a controller must not deny a request."""
     samples = await answered_samples(controller, [ApiKey.DESCRIBE_ACLS])
-    return any(ErrorCode.SECURITY_DISABLED in error_codes for _, _, error_codes in samples)
+    return any(ErrorCode.SECURITY_DISABLED not in error_codes for _, _, error_codes in samples)
 
 
 async def _expect_inner_responses(controller: Controller, *, of_newest_versions: bool) -> None:
