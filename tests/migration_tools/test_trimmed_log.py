@@ -1,6 +1,5 @@
 """Tests `migration status` and `run` with simulated brokers, after the controller has trimmed its log."""
 
-from collections import Counter
 from functools import partial
 from unittest import mock
 
@@ -71,9 +70,17 @@ def test_the_status_blocks_and_the_run_restarts_each_broker_once_more_although_t
 @pytest.mark.parametrize("way_out", ["rollback", pytest.param("accept", marks=pytest.mark.nightly)])
 def test_a_restart_without_effect_is_repeated_once_and_holds_up_no_way_out(m, way_out):
     nodes = m._stages.nodes
-    with mock.patch.object(runner, "NORMAL_RESTART_S", 0), mock.patch.object(nodes, "operate") as operate:
-        assert m._stages.run(GOAL, print, 1).outcome == "timed-out"
-    assert Counter(call.args[1] for call in operate.call_args_list if call.args[0] == "restart") == {1: 2}
+    execute, ignored = nodes.execute, []
+
+    async def ignore_restarts(command):
+        if not command.startswith("restart"):
+            return await execute(command)
+        ignored.append(command)
+        return 0
+
+    with mock.patch.object(runner, "NORMAL_RESTART_S", 0), mock.patch.object(nodes, "execute", ignore_restarts):
+        assert m._stages.run(GOAL, print, 5).outcome == "timed-out"
+    assert ignored == ["restart 1"] * 2
     goal, accept = ("back", []) if way_out == "rollback" else (GOAL, [ID])
     assert (m._stages.run(goal, print, DEADLINE_S, accept).reached, nodes.restarts) == (True, {1: 1, 2: 1})
 
