@@ -11,14 +11,15 @@ facts, and then judges them in pure functions.
   operator does next.
 * In dual write, `zk_comparison` finds the znodes that differ from the log, and `znode_differences` decides which of
   them block. `hazards` finds the changes that make a later restart of a Kafka node harmful, and words their repairs.
-  For that, `single_delta` computes what Kafka gets wrong when it replays the log.
+  For that, `single_delta` computes what Kafka gets wrong when it replays the log, and `unchecked_brokers` finds the
+  brokers at risk once the log is trimmed.
 * `orchestrator` restarts the nodes behind the same checks. `behaviour` records how the cluster behaved before, and
   compares it after each step.
 
 These invariants hold:
 
 * The preflight and the status change nothing in the cluster.
-* A check that could not be made is reported, and does not count as passed.
+* A check that could not be made is reported, at least as a warning.
 * Each of the `findings` has an id that begins with one of `codes`. Plans accept findings by these ids, so a code is
   never renamed.
 

@@ -24,8 +24,8 @@ These invariants hold:
 
 * Only the writer changes the image, and it changes nothing while an operation runs in a thread. So the image needs no
   lock.
-* Worker threads do only disk IO, kazoo's IO, and the work on large requests and clusters. Everything else runs in
-  trio's thread.
+* Worker threads do what blocks, such as disk IO, kazoo's IO and DNS, and the work on large requests and clusters.
+  Everything else runs in trio's thread.
 * If the log cannot be written, the writer stops the node without acknowledging anything.
 * Code that only reports on a node never stops it; see `diagnostics`.
 

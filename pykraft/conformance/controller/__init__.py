@@ -16,7 +16,8 @@ second cluster is needed. The cases of `migration` are the steps of one migratio
 
 These invariants hold:
 
-* A case reaches the target only over the wire, and `target` removes its brokers and topics afterwards.
+* A case reaches the target only over the wire, or through the user's restart command. `target` removes the case's
+  brokers and topics afterwards.
 * A case declares the APIs that it needs, so an unfinished controller gets a skip instead of a failure.
 * Each case has a mutant: a fault with which it must fail. An id is never used for another case.
 

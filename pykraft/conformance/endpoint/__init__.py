@@ -6,8 +6,9 @@ that is recorded on the reference and then replayed on the target. `suite` runs 
 1. Prepare. `discovery` reads the target's brokers, APIs and configs, and starts a matching reference.
 2. Play. `search` takes episodes from `generator`. `playback` sends them to the target, and `translation` puts in the
    ids that the target has given out.
-3. Compare. `comparison` reads both responses as a client would, without the differences that `allowances` permits.
-   `own_values` and `consistency` check the values that a target may choose freely.
+3. Compare. `comparison` reads both responses as a client would. `allowances` says for each API where a target may
+   behave otherwise than Kafka. Fields that differ between any two clusters, such as ids, addresses and throttle times,
+   are not compared: `own_values` checks each by itself, and `consistency` against earlier responses.
 4. Investigate. `findings` gives each difference an id and a level. `investigation` repeats it, and `shrinking` shortens
    its episode. A difference that repeats is reported as a *cause*.
 5. Report. `results` builds the report, and `terminal` prints it.

@@ -16,8 +16,10 @@ until the cluster has reached its goal:
 These invariants hold:
 
 * The next step depends only on the observed state, so an interrupted run resumes where the cluster is. `last_change`
-  keeps the restart that is under way in ZooKeeper.
-* Every stop of a running node passes `gates`, also when it is repeated or resumed.
+  keeps the restart that is under way in ZooKeeper. Only `discarded_logs` is in memory, so a later run may repeat a
+  broker's further restart after the log was trimmed.
+* Every stop of a running node passes `gates`, also when it is repeated or resumed. The exception is a rollback's stop
+  of controllers that do not control the cluster.
 * `lock` admits one orchestrator at a time.
 * A migration takes days, so other releases must be able to read what `znodes` and `node_files` store.
 
