@@ -28,6 +28,8 @@ UNKNOWN_ERROR: Final = 9999
 LONG_DELAY_QUIET_PERIODS: Final = 3.5
 PIECES: Final = 20
 PIECE_INTERVAL_S: Final = 0.001
+PIECES_S_MAX: Final = 0.2
+"""When the rest of a response is sent. On a busy machine, all pauses could outlast a broker's timeout."""
 
 
 @GROUP.case(
@@ -120,6 +122,16 @@ async def throttled(broker: Broker) -> None:
         await broker.next(api, await broker.fired(broker.on(api, change=change, times=2), 2))
 
 
+async def _send_in_pieces(stream: trio.SocketStream, data: bytes) -> None:
+    deadline_s, sent = trio.current_time() + PIECES_S_MAX, 0
+    while sent < len(data):
+        is_single = sent < PIECES and trio.current_time() < deadline_s
+        end = sent + 1 if is_single else max(sent + 1, len(data) - 1)
+        await stream.send_all(data[sent:end])
+        await trio.sleep(PIECE_INTERVAL_S)
+        sent = end
+
+
 async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
     """Run a relay to the controller that sends the first PIECES bytes and the last byte of a response singly.
 
@@ -137,10 +149,7 @@ async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
             nursery.start_soon(forward, stream, onward)
             with suppress(trio.BrokenResourceError):
                 async for data in onward:
-                    rest = data[PIECES:]
-                    for piece in *(bytes([byte]) for byte in data[:PIECES]), rest[:-1], rest[-1:]:
-                        await stream.send_all(piece)
-                        await trio.sleep(PIECE_INTERVAL_S)
+                    await _send_in_pieces(stream, data)
             nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
