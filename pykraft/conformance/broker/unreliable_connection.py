@@ -122,7 +122,7 @@ async def throttled(broker: Broker) -> None:
         await broker.next(api, await broker.fired(broker.on(api, change=change, times=2), 2))
 
 
-async def _send_in_pieces(stream: trio.SocketStream, data: bytes) -> None:
+async def _send_in_pieces(stream: trio.SocketStream, data: bytes | bytearray) -> None:
     deadline_s, sent = trio.current_time() + PIECES_S_MAX, 0
     while sent < len(data):
         is_single = sent < PIECES and trio.current_time() < deadline_s
