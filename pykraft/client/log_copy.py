@@ -28,6 +28,7 @@ from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.files import open_private
 from pykraft.log.segment import segment_name
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import PartitionData
 
 COPY_BYTES_MAX: Final = 8 * 1024 * MIB
@@ -134,9 +135,8 @@ class LogCopy:
         for _, header in iter_headers(whole_batches(early.records or b"")):
             if self._leaders_start > 0:
                 for epoch in range(header.leader_epoch, max(0, header.leader_epoch - EPOCHS_TRIED), -1):
-                    with suppress(SnapshotNotFoundError):
-                        point = OffsetAndEpoch(self._leaders_start, epoch)
-                        await save_snapshot(node, leader_epoch, point, self.directory)
+                    point = OffsetAndEpoch(self._leaders_start, epoch)
+                    if await self._save_if_found(node, leader_epoch, point):
                         return point
                 return None
             if header.base_offset == 0:
@@ -151,6 +151,20 @@ class LogCopy:
             if header.record_count > 1:
                 return None
         return None
+
+    async def _save_if_found(self, node: NodeClient, leader_epoch: int, snapshot: OffsetAndEpoch) -> bool:
+        """Save a snapshot whose id is only a guess, and return whether the leader has it. Raises FetchError.
+
+        After a restart, Kafka's trimmed log can start where no snapshot ends. Its controller responds to a request for
+        a missing snapshot with UNKNOWN_SERVER_ERROR.
+        """
+        try:
+            await save_snapshot(node, leader_epoch, snapshot, self.directory)
+        except FetchError as error:
+            if isinstance(error, SnapshotNotFoundError) or error.error_code == ErrorCode.UNKNOWN_SERVER_ERROR:
+                return False
+            raise
+        return True
 
     def _restart_at(self, point: OffsetAndEpoch) -> None:
         self.start_offset, self.end = point.offset, point

@@ -21,7 +21,7 @@ from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.record_bytes import KIND
 from pykraft.migration_tools.directory_history import DirectoryHistory
 from pykraft.migration_tools.single_delta import RECORD_TYPES, SingleDelta
-from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
@@ -51,9 +51,6 @@ async def whole_history(controllers: Sequence[str], security: ClientSecurity | N
                     await copy.advance(node, quorum.leader_epoch)
             return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end)
     except FetchError as error:
-        # After a restart, a trimmed log can begin where no snapshot is. Kafka 3.9.1 reports that snapshot in this way.
-        if error.error_code == ErrorCode.UNKNOWN_SERVER_ERROR:
-            return None
         raise NodeRequestError(f"the history of the metadata log cannot be read: {error}") from error
     except (CopyError, LogError, ProtocolError, OSError):
         return None

@@ -5,11 +5,8 @@ from unittest import mock
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.client.log_copy import LogCopy
-from pykraft.client.metadata_log import FetchError
 from pykraft.migration_tools import leaders_log, status_facts
 from pykraft.migration_tools.orchestrator import checks
-from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.server import snapshots
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
@@ -133,12 +130,3 @@ def test_zk_diff_without_the_secret_leaves_encrypted_values_out_and_says_so(migr
     m.controller.alter_configs({"listener.name.plaintext.ssl.key.password": "example"}, broker=1)
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
     assert (main(["zk", "diff", *nodes(m)]), "--properties" in capsys.readouterr().err) == (0, True)
-
-
-def test_a_snapshot_that_kafka_does_not_find_counts_as_deleted_records(migrated, status):
-    recreate(m := migrated("dual-write", controller_settings=SNAPSHOTS))
-    for _ in range(2):
-        idle_until_a_snapshot(m)
-    with mock.patch.object(LogCopy, "advance", side_effect=FetchError("failed", ErrorCode.UNKNOWN_SERVER_ERROR)):
-        found = status(m, *STRICT)
-    assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", ["not-compared:replayed-log"])

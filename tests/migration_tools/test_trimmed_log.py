@@ -6,6 +6,7 @@ from unittest import mock
 import pytest
 import trio
 
+from pykraft.log.batch import encode_batch
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import blocker
 from pykraft.migration_tools.orchestrator import agents, runner
@@ -143,3 +144,24 @@ def test_a_wrong_config_on_the_last_broker_stops_the_run_before_that_broker_lead
     with pytest.raises(InterruptedError):
         Stages(m._stages.nodes, poll_interval_s=0.1, adapt=adapt).run(GOAL, report, DEADLINE_S)
     assert ("BLOCKER" in lines[-1], "leaderships back" in str(lines)) == (True, False)
+
+
+def test_a_log_start_for_which_kafka_finds_no_snapshot_counts_as_deleted_records(m, status):
+    def with_earlier_start(_, response):
+        response.responses[0].partitions[0].log_start_offset = 1
+
+    def is_at_start(request):
+        return request.message.topics[0].partitions[0].fetch_offset == 2
+
+    def with_a_batch(_, response):
+        batch = encode_batch([b"unread"], base_offset=2, leader_epoch=1, timestamp_ms=0)
+        response.responses[0].partitions[0].records = batch
+
+    c = m.controller
+    c.on("Fetch", when=is_at_start, change=with_a_batch, times=None)
+    c.on("Fetch", when=lambda request: not is_at_start(request), change=with_earlier_start, times=None)
+    at_start = {"partitions": {"snapshot_id": {"end_offset": 1}}}
+    rejected = c.on("FetchSnapshot", topics=at_start, error="UNKNOWN_SERVER_ERROR", times=None)
+    found = status(m, *STRICT)
+    assert rejected.requests
+    assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
