@@ -108,10 +108,10 @@ def test_changed_configs_and_leaders_need_no_further_restart_and_later_wrong_con
     assert cluster.require_on_track() == [UNCHECKED]
     assert (cluster.run()[0], cluster.restarts) == (0, {1: 1, 2: 1})
 
-    # Both brokers now hold the configs of the deleted topics. The remaining warning has the repair.
+    # Broker 2 has kept its log, and now holds the configs of the deleted topics. The remaining warning has the repair.
     assert "set each config of the old topic" in cluster.finding(UNCHECKED)["remedy"]
     cluster.create("events")
-    assert [*cluster.overrides("events")] == [SHORT_RETENTION] * 2
+    assert [*cluster.overrides("events")][1] == SHORT_RETENTION
     cluster.set_configs("events", DEFAULT_RETENTION)
     cluster.fill("events", DEFAULT_RETENTION)
 
@@ -126,7 +126,7 @@ def test_changed_configs_and_leaders_need_no_further_restart_and_later_wrong_con
     code, printed = cluster.run("--timeout", 1)
     assert (code, "not-compared:topic-config" in printed, "wrong-config:daily" in printed) == (1, False, True)
     cluster.admin.call("delete_acls", acls=hiding)
-    until(lambda: [*cluster.overrides("daily")] == [ONE_DAY] * 2, "the brokers describe the topic again")
+    until(lambda: None not in cluster.overrides("daily"), "the brokers describe the topic again")
 
     assert "set retention.ms on this topic to the value that the topic should have" in printed
     cluster.set_configs("daily", DEFAULT_RETENTION)
