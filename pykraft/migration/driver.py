@@ -60,9 +60,10 @@ class _RunningJob(NamedTuple):
 
 @dataclass(slots=True)
 class _Backoff:
-    """The number of waits that have run out since the driver last made progress, and the reason that it last reported.
+    """The number of waits since the driver last made progress, and the reason that it has last reported.
 
-    A wait that a new change cuts short does not count, so that the backoff grows with the time of a failure.
+    In DUAL_WRITE, a wait counts only once it has run out. Every change can cut it short there, so a burst of changes
+    would otherwise turn a short failure into the longest backoff.
     """
 
     waits: int = 0
@@ -155,7 +156,7 @@ class MigrationDriver:
     # -- events --------------------------------------------------------------------------------------------------
 
     def _on_poll(self, event: events.Poll, image: MetadataImage) -> None:
-        if self._backoff.reason is not None:
+        if self.state is S.DUAL_WRITE and self._backoff.reason is not None:
             self._backoff.waits += 1
         self._term.way.on_retry_due()
         self._poll_now = True
@@ -444,6 +445,8 @@ class MigrationDriver:
         if self.state is S.INACTIVE and not self._term.may_lead:
             return
         backoff = min(POLL_BACKOFF_INITIAL_MS * 2 ** min(self._backoff.waits, 20), POLL_BACKOFF_MAX_MS)
+        if self.state is not S.DUAL_WRITE:
+            self._backoff.waits += 1
         jitter = 1 + self._rng.uniform(-POLL_BACKOFF_JITTER, POLL_BACKOFF_JITTER)
         self._effects.append(effects.SetTimer(self._now_ms + round(backoff * jitter)))
 

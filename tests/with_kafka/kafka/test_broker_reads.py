@@ -140,7 +140,8 @@ def test_a_control_request_makes_a_broker_read_only_the_listed_znodes(release, t
         nodes.on_restart = lambda node_id: nodes.change_broker(node_id, None, {"zookeeper.connect": address})
         m.broker(2).restart("migration", wait=False)
         m.controller.migration.wait("DUAL_WRITE", timeout_s=TIMEOUT_S)
-        m.controller.wait(lambda image: not any(each.fenced for each in image.brokers.values()), TIMEOUT_S)
+        # Broker 2 has no replica, so the copy need not wait for its restart.
+        m.controller.wait(lambda image: sum(not each.fenced for each in image.brokers.values()) == 2, TIMEOUT_S)
         recorder.take(m.controller, NOTHING)
         unlisted = {change: recorder.take(m.controller, listed) - listed for change, listed in changes(m)}
         m.broker(2).kill()
