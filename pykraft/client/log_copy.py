@@ -14,6 +14,7 @@ from typing import Final
 
 from pykraft.client.metadata_log import (
     FETCH_WAIT_MS,
+    NO_SNAPSHOT_SERVED,
     SNAPSHOT_RESTARTS_MAX,
     FetchError,
     SnapshotNotFoundError,
@@ -28,7 +29,6 @@ from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.files import open_private
 from pykraft.log.segment import segment_name
-from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import PartitionData
 
 COPY_BYTES_MAX: Final = 8 * 1024 * MIB
@@ -112,7 +112,7 @@ class LogCopy:
     async def _begin(self, node: NodeClient, leader_epoch: int) -> None:
         self._beginnings += 1
         if self._beginnings > SNAPSHOT_RESTARTS_MAX:
-            raise CopyError(f"{node.address} deletes its snapshots faster than they can be read: try again")
+            raise CopyError(f"{node.address} {NO_SNAPSHOT_SERVED}")
         if self._has_history and self._leaders_start < self._newest.offset:
             # A Fetch from offset 0 gets the newest snapshot, and one from the log's start needs that of the oldest.
             early = await fetch(node, leader_epoch, self._leaders_start + 1, self._newest.epoch, 0, self.cluster_id)
@@ -130,13 +130,15 @@ class LogCopy:
     async def _oldest_point(self, node: NodeClient, leader_epoch: int, early: PartitionData) -> OffsetAndEpoch | None:
         """Save the snapshot at the start of the leader's log, and return its end offset and epoch; None if not found.
 
-        A log that starts at offset 0 needs no snapshot, so the result is then `_NOTHING`.
+        A log that starts at offset 0 needs no snapshot, so the result is then `_NOTHING`. After a restart, Kafka's
+        trimmed log starts at its first segment, where usually no snapshot ends.
         """
         for _, header in iter_headers(whole_batches(early.records or b"")):
             if self._leaders_start > 0:
                 for epoch in range(header.leader_epoch, max(0, header.leader_epoch - EPOCHS_TRIED), -1):
-                    point = OffsetAndEpoch(self._leaders_start, epoch)
-                    if await self._save_if_found(node, leader_epoch, point):
+                    with suppress(SnapshotNotFoundError):
+                        point = OffsetAndEpoch(self._leaders_start, epoch)
+                        await save_snapshot(node, leader_epoch, point, self.directory)
                         return point
                 return None
             if header.base_offset == 0:
@@ -151,20 +153,6 @@ class LogCopy:
             if header.record_count > 1:
                 return None
         return None
-
-    async def _save_if_found(self, node: NodeClient, leader_epoch: int, snapshot: OffsetAndEpoch) -> bool:
-        """Save a snapshot whose id is only a guess, and return whether the leader has it. Raises FetchError.
-
-        After a restart, Kafka's trimmed log can start where no snapshot ends. Its controller responds to a request for
-        a missing snapshot with UNKNOWN_SERVER_ERROR.
-        """
-        try:
-            await save_snapshot(node, leader_epoch, snapshot, self.directory)
-        except FetchError as error:
-            if isinstance(error, SnapshotNotFoundError) or error.error_code == ErrorCode.UNKNOWN_SERVER_ERROR:
-                return False
-            raise
-        return True
 
     def _restart_at(self, point: OffsetAndEpoch) -> None:
         self.start_offset, self.end = point.offset, point

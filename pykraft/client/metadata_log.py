@@ -43,6 +43,7 @@ SNAPSHOT_RESTARTS_MAX: Final = 5
 """The maximum number of attempts to read the log when the leader keeps deleting the snapshot that is being read."""
 REPLICA_STATE_SINCE: Final = 15
 """The version of Fetch that moves the replica id into ReplicaState. Source: FetchRequest.json."""
+NO_SNAPSHOT_SERVED: Final = "deletes its snapshots faster than they can be read, or fails to serve them: try again"
 
 OnRecord = Callable[[Message, int], None]
 """Called with each metadata record and its offset, in order; the records of a snapshot all have its last offset."""
@@ -165,7 +166,12 @@ async def save_snapshot(node: NodeClient, leader_epoch: int, snapshot: OffsetAnd
 
     async def fetch_chunk(position: int) -> PartitionSnapshot:
         request = fetch_snapshot_request(leader_epoch, SnapshotId(*snapshot), position)
-        return snapshot_chunk(await node.ask(request, FetchSnapshotResponseData))
+        try:
+            return snapshot_chunk(await node.ask(request, FetchSnapshotResponseData))
+        except FetchError as error:
+            if error.error_code == ErrorCode.UNKNOWN_SERVER_ERROR:  # Kafka's controller reports a missing snapshot so.
+                raise SnapshotNotFoundError(str(error), ErrorCode.SNAPSHOT_NOT_FOUND) from error
+            raise
 
     def write(data: bytes) -> None:
         try:
@@ -239,7 +245,7 @@ class LogReader:
                     raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
             except (LogError, ProtocolError, ReplayError) as error:
                 raise NodeRequestError(f"the metadata log of {node.address} cannot be replayed: {error}") from error
-        raise NodeRequestError(f"{node.address} deletes its snapshots faster than they can be read: try again")
+        raise NodeRequestError(f"{node.address} {NO_SNAPSHOT_SERVED}")
 
     async def _fetch(self, node: NodeClient, facts: QuorumFacts) -> None:
         partition = await fetch(node, facts.leader_epoch, self.next_offset, self._epoch, FETCH_WAIT_MS)

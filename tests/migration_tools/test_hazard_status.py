@@ -130,3 +130,13 @@ def test_zk_diff_without_the_secret_leaves_encrypted_values_out_and_says_so(migr
     m.controller.alter_configs({"listener.name.plaintext.ssl.key.password": "example"}, broker=1)
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
     assert (main(["zk", "diff", *nodes(m)]), "--properties" in capsys.readouterr().err) == (0, True)
+
+
+@pytest.mark.parametrize("nth", [1, 2])
+def test_the_status_gives_its_verdict_although_kafka_deletes_a_snapshot_while_it_is_read(migrated, status, nth):
+    recreate(m := migrated("dual-write", controller_settings=SNAPSHOTS))
+    for _ in range(2):
+        idle_until_a_snapshot(m)
+    rule = m.controller.on("FetchSnapshot", error="UNKNOWN_SERVER_ERROR", nth=nth)
+    assert [each["id"] for each in status(m, *STRICT)["findings"]] == [ID]
+    assert rule.requests
