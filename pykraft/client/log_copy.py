@@ -69,6 +69,11 @@ class LogCopy:
         return 0 <= self.high_watermark <= self.end.offset and not self._lacks_newest
 
     @property
+    def skipped_offsets(self) -> range:
+        """The offsets before the start of the copy at which the leader still responds to a Fetch with records."""
+        return range(self._leaders_start + 1, self.start_offset)
+
+    @property
     def last_fetched_epoch(self) -> int:
         """The LastFetchedEpoch to send in the next Fetch.
 

@@ -6,22 +6,23 @@ A plain Fetch from offset 0 would return the newest snapshot, even if the log st
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import trio
 
 from pykraft.client.log_copy import CopyError, LogCopy
-from pykraft.client.metadata_log import FetchError
-from pykraft.client.quorum import NodeRequestError, connected_to_leader
-from pykraft.log.batch import Batch
+from pykraft.client.metadata_log import FetchError, fetch
+from pykraft.client.quorum import NodeClient, NodeRequestError, connected_to_leader
+from pykraft.log.batch import Batch, iter_batches, whole_batches
 from pykraft.log.errors import LogError
 from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.record_bytes import KIND
 from pykraft.migration_tools.directory_history import DirectoryHistory
 from pykraft.migration_tools.single_delta import RECORD_TYPES, SingleDelta
 from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
@@ -49,23 +50,47 @@ async def whole_history(controllers: Sequence[str], security: ClientSecurity | N
             async with connected_to_leader(controllers, HISTORY_TIMEOUT_S, security) as (node, quorum):
                 while copy.end.offset < end:
                     await copy.advance(node, quorum.leader_epoch)
-            return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end)
+                earlier = await _delta_before(copy, node, quorum.leader_epoch)
+            return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end, earlier)
     except FetchError as error:
         raise NodeRequestError(f"the history of the metadata log cannot be read: {error}") from error
     except (CopyError, LogError, ProtocolError, OSError):
         return None
 
 
-def _history_in(log: StoredLog, end: int) -> History:
+async def _delta_before(copy: LogCopy, node: NodeClient, leader_epoch: int) -> SingleDelta | None:
+    """Follow the records that precede the copy's snapshot. Return None if the leader deletes them meanwhile.
+
+    A copy lacks such records if the leader has no snapshot at the start of its log. That is usual after a restart of
+    Kafka's controller, which is also what puts a deleted topic's configs into a snapshot.
+    """
+    delta, skipped = SingleDelta(), copy.skipped_offsets
+    next_offset = skipped.start
+    while next_offset < skipped.stop:
+        partition = await fetch(node, leader_epoch, next_offset, copy.end.epoch, 0)
+        if not (data := whole_batches(partition.records or b"")):
+            return None
+        for batch in iter_batches(data):
+            for offset, record in _wanted_records(batch):
+                if offset < skipped.stop:
+                    delta.add(record, offset)
+            next_offset = batch.header.next_offset
+    return delta
+
+
+def _wanted_records(batch: Batch) -> Iterator[tuple[int, Message]]:
+    for offset, value in enumerate(() if batch.control_types else batch.values, batch.header.base_offset):
+        if value[KIND] in _WANTED_KINDS:
+            yield offset, decode_record(value).message
+
+
+def _history_in(log: StoredLog, end: int, earlier: SingleDelta | None) -> History:
     start = log.start_offset
-    history = History(DirectoryHistory(), SingleDelta(start - 1 if start else None))
+    history = History(DirectoryHistory(), SingleDelta(start - 1 if start else None, earlier))
 
     def add(batch: Batch, snapshot_offset: int | None = None) -> None:
-        if batch.control_types:
-            return
-        for offset, value in enumerate(batch.values, batch.header.base_offset):
-            if value[KIND] in _WANTED_KINDS and (snapshot_offset is not None or offset < end):
-                record = decode_record(value).message
+        for offset, record in _wanted_records(batch):
+            if snapshot_offset is not None or offset < end:
                 for part in history:
                     part.add(record, offset if snapshot_offset is None else snapshot_offset)
 

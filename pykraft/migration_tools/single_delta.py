@@ -73,10 +73,12 @@ class ScramUsers:
 class SingleDelta:
     """Follows a metadata log, and keeps what Kafka's replay of it as one delta would get wrong.
 
-    If the reading begins with a snapshot, `snapshot_offset` is the offset that all its records have.
+    If the reading begins with a snapshot, `snapshot_offset` is the offset that all its records have. `earlier` has
+    followed the records from any offset up to that snapshot. If a topic was created in those records, each config of
+    the snapshot that they have not set since then is that of a deleted topic.
     """
 
-    def __init__(self, snapshot_offset: int | None = None) -> None:
+    def __init__(self, snapshot_offset: int | None = None, earlier: SingleDelta | None = None) -> None:
         self.snapshot_offset = snapshot_offset
         self.lacks_records = False
         """Whether the snapshot was taken after the copy, so that it can hide a deletion."""
@@ -86,20 +88,24 @@ class SingleDelta:
         """The names of all deleted topics, including those that were created again."""
         self.scram: defaultdict[int, ScramUsers] = defaultdict(ScramUsers)
         """The users of each SCRAM mechanism, by its code."""
+        self.config_keys: dict[str, set[str]] = {}
+        """By topic name, the config keys that have been set since the topic's TopicRecord."""
         self._names: dict[Uuid, str] = {}
-        self._config_keys: dict[str, set[str]] = {}
+        self._keys_at_snapshot: dict[str, set[str]] = earlier.config_keys if earlier else {}
 
     def add(self, record: Message, offset: int) -> None:
         """Take the next record of the metadata log."""
         match record:
             case TopicRecord():
                 self._names[record.topic_id] = record.name
-                self._config_keys[record.name] = set()
+                self.config_keys[record.name] = set()
             case RemoveTopicRecord() if record.topic_id in self._names:
                 name = self._names.pop(record.topic_id)
                 self.deleted_topics.add(name)
-                if keys := self._config_keys.pop(name, None):
+                if keys := self.config_keys.pop(name, None):
                     self.stale_configs.setdefault(name, set()).update(keys)
+            case ConfigRecord(resource_type=ResourceType.TOPIC) if self._is_only_in_snapshot(record, offset):
+                self.stale_configs.setdefault(record.resource_name, set()).add(record.name)
             case ConfigRecord(resource_type=ResourceType.TOPIC):
                 self._add_config(record.resource_name, record.name, is_set=record.value is not None)
             case UserScramCredentialRecord():
@@ -114,9 +120,13 @@ class SingleDelta:
             case AbortTransactionRecord():
                 self._forget_copy()
 
+    def _is_only_in_snapshot(self, config: ConfigRecord, offset: int) -> bool:
+        own_keys = self._keys_at_snapshot.get(config.resource_name)
+        return offset == self.snapshot_offset and own_keys is not None and config.name not in own_keys
+
     def _add_config(self, topic: str, key: str, *, is_set: bool) -> None:
         stale = self.stale_configs.pop(topic, set()) - {key}
-        keys = self._config_keys.get(topic, stale)  # A snapshot with the bug has configs without their topic.
+        keys = self.config_keys.get(topic, stale)  # A snapshot with the bug has configs without their topic.
         if is_set:
             keys.add(key)
         else:
@@ -127,7 +137,7 @@ class SingleDelta:
     def _forget_copy(self) -> None:
         """Drop the records of an aborted copy. The log has no topics before the copy."""
         self._names.clear()
-        self._config_keys.clear()
+        self.config_keys.clear()
         self.stale_configs.clear()
         for users in self.scram.values():
             users.changes.clear()

@@ -6,6 +6,7 @@ from unittest import mock
 import pytest
 import trio
 
+from pykraft.image.model import ResourceType
 from pykraft.log.batch import encode_batch
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import blocker
@@ -13,10 +14,11 @@ from pykraft.migration_tools.orchestrator import agents, runner
 from pykraft.migration_tools.orchestrator.managed_node import CommandError
 from pykraft.migration_tools.orchestrator.migrate import migrate
 from pykraft.migration_tools.tasks import background_tasks
+from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.server import snapshots
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.zookeeper_access import connected
-from tests.migration_tools.dual_write import DEADLINE_S, SNAPSHOTS, dry_run_of
+from tests.migration_tools.dual_write import DEADLINE_S, SNAPSHOTS, dry_run_of, idle_until_a_snapshot
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -165,3 +167,30 @@ def test_a_log_start_for_which_kafka_finds_no_snapshot_counts_as_deleted_records
     found = status(m, *STRICT)
     assert rejected.requests
     assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
+
+
+def test_records_before_the_only_known_snapshot_show_that_it_has_a_config_of_a_deleted_topic(migrated, status):
+    m = migrated("dual-write", controller_settings=SNAPSHOTS)
+    c = m.controller
+    log_start = c.read(lambda image: image.offset)
+    c.alter_configs({"retention.ms": 777}, topic="orders")
+    for topic in ("new", "recreated"):
+        c.create_topic(topic, configs={"segment.ms": 600_000})
+    # Like a restarted controller of Kafka's, this one gets a config that no record has set for the present topic.
+    stale = ConfigRecord(ResourceType.TOPIC, "recreated", "retention.ms", "1")
+    c.read(lambda image: image.apply(stale, image.offset, image.epoch))
+
+    def with_later_start(_, response):
+        response.responses[0].partitions[0].log_start_offset = log_start
+
+    def ids_after_a_snapshot():
+        for _ in range(2):  # The file of a snapshot exists before the controller serves it.
+            idle_until_a_snapshot(m)
+        return [each["id"] for each in status(m, *STRICT)["findings"]]
+
+    c.on("Fetch", change=with_later_start, times=None)
+    at_start = {"partitions": {"snapshot_id": {"end_offset": log_start}}}
+    c.on("FetchSnapshot", topics=at_start, error="UNKNOWN_SERVER_ERROR", times=None)
+    assert ids_after_a_snapshot() == ["replayed-log:topic:recreated", ID]
+    c.alter_configs({"retention.ms": 777}, topic="recreated")
+    assert ids_after_a_snapshot() == [ID]

@@ -6,6 +6,7 @@ import pytest
 
 from pykraft.lab.configs import properties_text, scram_client
 from pykraft.migration_tools.orchestrator import runner
+from pykraft.testing.migration.nodes import edit_config
 
 from .dual_write_cluster import (
     CONTROLLER,
@@ -133,3 +134,32 @@ def test_changed_configs_and_leaders_need_no_further_restart_and_later_wrong_con
     cluster.delete_configs("daily", DEFAULT_RETENTION)
     assert cluster.run()[0] == 0
     cluster.require_on_track()
+
+
+def test_a_snapshot_with_the_bug_is_found_in_a_log_that_starts_where_no_snapshot_ends(tmp_path):
+    with before_the_copy(tmp_path) as cluster:
+        cluster.create("daily", ONE_DAY)
+        cluster.copy({"metadata.log.segment.ms": 2000})
+        data = cluster.controller.folder / "data"
+        with_the_copy = set(data.glob("*/*.log"))
+        until(lambda: len(set(data.glob("*/*.log")) - with_the_copy) > 1, "the controller has begun new segments")
+        cluster.delete("daily")
+        recreate(cluster, "daily")
+        cluster.create("new", ONE_DAY)
+        cluster.set_configs("plain", DEFAULT_RETENTION)
+        edit_config(cluster.controller.folder / "server.properties", {key: str(ms) for key, ms in SNAPSHOTS.items()})
+        cluster.fail_over()
+        cluster.next_snapshot()
+        cluster.controller.stop()
+        for segment in with_the_copy:  # Kafka's retention cannot be told to end at a certain segment.
+            segment.unlink()
+        cluster.controller.start()
+        cluster.wait_synced()
+
+        findings = cluster.status("--max-lag", 0)["findings"]
+        assert [each["id"] for each in findings] == ["replayed-log:topic:daily", UNCHECKED]
+        cluster.set_configs("daily", DEFAULT_RETENTION)
+        for topic in ("daily", "plain"):
+            cluster.delete_configs(topic, DEFAULT_RETENTION)
+        cluster.next_snapshot()
+        require_two_restarts_each(cluster)
