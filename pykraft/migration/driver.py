@@ -49,6 +49,7 @@ POLL_BACKOFF_MAX_MS: Final = 60_000
 POLL_BACKOFF_JITTER: Final = 0.02
 
 S = MigrationDriverState
+_WRITING_STATES: Final = (S.SYNC_KRAFT_TO_ZK, S.DUAL_WRITE)
 _BETWEEN_COPY_AND_DUAL_WRITE: Final = (S.SYNC_KRAFT_TO_ZK, S.KRAFT_CONTROLLER_TO_BROKER_COMM)
 
 
@@ -62,8 +63,8 @@ class _RunningJob(NamedTuple):
 class _Backoff:
     """The number of waits since the driver last made progress, and the reason that it has last reported.
 
-    In DUAL_WRITE, a wait counts only once it has run out. Every change can cut it short there, so a burst of changes
-    would otherwise turn a short failure into the longest backoff.
+    In the states that write changes to ZooKeeper, a wait counts only once it has run out. Every change can cut it short
+    there, so a burst of changes would otherwise turn a short failure into the longest backoff.
     """
 
     waits: int = 0
@@ -156,7 +157,7 @@ class MigrationDriver:
     # -- events --------------------------------------------------------------------------------------------------
 
     def _on_poll(self, event: events.Poll, image: MetadataImage) -> None:
-        if self.state is S.DUAL_WRITE and self._backoff.reason is not None:
+        if self.state in _WRITING_STATES and self._backoff.reason is not None:
             self._backoff.waits += 1
         self._term.way.on_retry_due()
         self._poll_now = True
@@ -445,7 +446,7 @@ class MigrationDriver:
         if self.state is S.INACTIVE and not self._term.may_lead:
             return
         backoff = min(POLL_BACKOFF_INITIAL_MS * 2 ** min(self._backoff.waits, 20), POLL_BACKOFF_MAX_MS)
-        if self.state is not S.DUAL_WRITE:
+        if self.state not in _WRITING_STATES:
             self._backoff.waits += 1
         jitter = 1 + self._rng.uniform(-POLL_BACKOFF_JITTER, POLL_BACKOFF_JITTER)
         self._effects.append(effects.SetTimer(self._now_ms + round(backoff * jitter)))

@@ -7,6 +7,7 @@ import pytest
 
 from pykraft import testing
 from pykraft.migration.propagator import RequestType
+from tests.support.waiting import until
 
 TIMEOUT_S = 60
 LARGE_RECORDS = {"max.message.bytes": 3_000_000}
@@ -137,3 +138,19 @@ def test_changes_during_a_short_rejection_do_not_lengthen_the_backoff(m, monkeyp
         wait_for_topic(c, f"new-{number}")  # The brokers get the topic once its write has failed.
     rule.remove()
     m.zookeeper.wait(lambda zookeeper: "new-14" in zookeeper.get_children("/brokers/topics"), TIMEOUT_S)
+
+
+def test_changes_during_a_rejected_sync_do_not_lengthen_the_backoff(m, monkeypatch):
+    monkeypatch.setattr("pykraft.migration.driver.POLL_BACKOFF_MAX_MS", 100 * TIMEOUT_S * 1000)
+    c = m.controller
+    rule = c.on_zookeeper("set", "/config/topics/orders", error="NoAuth", times=None)
+    c.alter_configs({"retention.ms": 777}, topic="orders")
+    rule.wait(timeout_s=TIMEOUT_S)
+    c.restart()
+    c.migration.wait("SYNC_KRAFT_TO_ZK", timeout_s=TIMEOUT_S)
+    for number in range(15):
+        rejections = len(rule.met)
+        c.create_topic(f"new-{number}", assignments=[[2]], configs=LARGE_RECORDS)
+        until(lambda before=rejections: len(rule.met) > before, "the sync is rejected again", deadline_s=TIMEOUT_S)
+    rule.remove()
+    c.migration.wait("DUAL_WRITE", timeout_s=TIMEOUT_S)
