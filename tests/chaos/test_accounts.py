@@ -127,9 +127,11 @@ def test_chaos_findings_match_the_events_logged_by_randomly_generated_applicatio
 
 
 REJECTED_COMMITS = f.On(for_s=10, rule={"api": "OffsetCommit", "error": "OFFSET_METADATA_TOO_LARGE", "times": math.inf})
+REJECTED_WRITES = f.On(rule={"api": "Produce", "error": "NOT_ENOUGH_REPLICAS", "every": 4, "times": 6})
 CERTAIN_HARMS = {
     "lost": ("producer", "acks-1", [Step(2, f.Isolate(broker="leader", for_s=10))]),
     "duplicated": ("producer", "no-idempotence", [Step(2, f.On(rule={"api": "Produce", "lose_response": True}))]),
+    "reordered": ("producer", "pipelines", [Step(2, REJECTED_WRITES)]),
     "abandoned": ("producer", "gives-up", [Step(2, f.On(rule={"api": "Produce", "error": "NOT_ENOUGH_REPLICAS"}))]),
     "stalled": ("consumer", "dies", []),
     "missing": ("consumer", "drops", []),

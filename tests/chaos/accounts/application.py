@@ -41,7 +41,12 @@ def write(number, value):
         client.producer(f"shop-{number}", "gives-up" if FLAW == "stops" else FLAW)
     if ODDITY == "heartbeats" and number % 6 == 0:
         send("heartbeat", "alive")
-    return not stopping.is_set() and send(f"customer-{int(value) % 7}", value)
+    key = f"customer-{int(value) % 7}"
+    if FLAW == "pipelines":  # Two requests are in flight without idempotence, so the invoice can overtake its draft.
+        note("meant", f"draft-{value}")
+        client.send_without_waiting(key, f"draft-{value}")
+        return send(key, value)
+    return not stopping.is_set() and send(key, value)
 
 
 def produce():

@@ -38,6 +38,7 @@ HERE = Path(__file__).parent
 AT_ONCE = min(8, 2 * (os.cpu_count() or 1))
 LIBRARIES = ("confluent", "aiokafka", "java", "kafkajs", "kafka-go")
 OF_PYTHON_LIBRARIES = ("drops-on-revoke", "commits-by-timer", "begins-at-end")
+WITHOUT_IDEMPOTENCE = ("acks-1", "no-idempotence", "gives-up", "stops", "pipelines")
 FLAWS = {
     "producer": ("acks-1", "no-idempotence", "gives-up", "resends", "stops"),
     "consumer": ("commits-first", "dies", "drops", "repeats", *OF_PYTHON_LIBRARIES),
@@ -90,6 +91,7 @@ RESTART_LOOP = ["sh", "-c", 'until "$@"; do sleep 1; done', "sh"]
 REMEDIES = {
     "acks-1": (remedies.ACKS_ALL, remedies.IDEMPOTENCE),  # Clients have no idempotence without acks=all.
     "no-idempotence": (remedies.IDEMPOTENCE,),
+    "pipelines": (remedies.IDEMPOTENCE,),
     "gives-up": (remedies.RETRY, remedies.COMMIT_LAST),  # No broker may have read the failed write.
     "resends": (remedies.AWAIT_SEND,),
     "stops": (remedies.RETRY, remedies.KEEP_SENDING),
@@ -232,7 +234,7 @@ def events_in(directory):
 def needed_remedies(case, directory):
     events = {event for event, _ in events_in(directory)}
     goes_on_without_result = bool(events & {"dropped", "failed"})
-    lacks_idempotence = case.library == "kafka-go" or case.flaw in ("acks-1", "no-idempotence", "gives-up", "stops")
+    lacks_idempotence = case.library == "kafka-go" or case.flaw in WITHOUT_IDEMPOTENCE
     return {
         remedies.ACKS_ALL: case.flaw == "acks-1",
         remedies.IDEMPOTENCE: lacks_idempotence,
@@ -262,9 +264,11 @@ def harm_of(case, options, directory, orders, invoices, rejected):
     due = Counter({each: count if each == "alive" else 1 for each, count in account["meant"].items()})
     if case.flaw == "crashes":  # Its successor would process the orders that it has not committed.
         orders &= account["acknowledged"]
+    positions = {value: position for position, value in enumerate(invoices)}
     harm = {
         "lost": account["acknowledged"] - invoices,
         "duplicated": invoices - account["meant"],
+        "reordered": any(positions.get(f"draft-{value}", -1) > position for value, position in positions.items()),
         "abandoned": account["failed"] & (due - invoices),
         "stalled": any(is_dead.values()),
         "skipped": case.flaw == "begins-at-end" and orders - account["received"],

@@ -12,7 +12,7 @@ import threading
 import time
 
 SERVERS = os.environ["KAFKA_BOOTSTRAP_SERVERS"]
-UNSAFE = ("acks-1", "no-idempotence", "gives-up")
+UNSAFE = ("acks-1", "no-idempotence", "gives-up", "pipelines")
 
 
 def offset_reset(flaw):
@@ -29,9 +29,12 @@ class Confluent:
         self.common = {"bootstrap.servers": SERVERS, "log_level": 0}
 
     def producer(self, name, flaw):
-        flawed = {"acks-1": {"acks": 1}, "gives-up": {"retries": 0}}.get(flaw, {})
+        flawed = {"acks-1": {"acks": 1}, "gives-up": {"retries": 0}, "pipelines": {"batch.num.messages": 1}}
         settings = {"client.id": name, "enable.idempotence": flaw not in UNSAFE}
-        self.writer = self.kafka.Producer(self.common | settings | flawed)
+        self.writer = self.kafka.Producer(self.common | settings | flawed.get(flaw, {}))
+
+    def send_without_waiting(self, key, value):
+        self.writer.produce("invoices", value, key)
 
     def send(self, key, value, timeout_ms):
         errors, deadline_s = [], time.monotonic() + timeout_ms / 1000
