@@ -111,7 +111,7 @@ def test_an_application_kill_is_postponed_while_the_group_coordinator_is_frozen(
 @pytest.mark.timeout(7200)
 @pytest.mark.skipif(not all(map(shutil.which, ("go", "node", "npm"))), reason="needs go, node and npm")
 def test_chaos_findings_match_the_events_logged_by_randomly_generated_applications(tmp_path, capsys):
-    """No report may have a false finding or remedy, and none without a finding may pass the check for a real harm.
+    """No report may have a false finding or remedy, or pass the check for a real harm.
 
     Whether the requests prove a harm depends on timing, so the share of harmed runs with a finding is only printed.
     """

@@ -155,7 +155,7 @@ class Outcome(NamedTuple):
     @property
     def mistakes(self):
         """The report's errors, such as false findings, wrong remedies, and checks that passed despite real harm."""
-        passed = set() if self.found else {each.kind for each in self.report.checks if each.result == "passed"}
+        passed = {each.kind for each in self.report.checks if each.result == "passed"}
         unseen = passed & {"stalled"} if self.case.oddity in ("only-at-end", "long-pauses") else ()
         false = self.found - self.harm - self.possible
         return [
