@@ -92,8 +92,8 @@ def _unchecked(brokers: Sequence[int]) -> Finding:
         "has records that the controller no longer serves, and ZooKeeper does not rule out that they delete a topic or"
         " a SCRAM user. In KRaft mode, such a broker can delete a recreated topic's messages, or reject SCRAM logins",
         "restart each of these brokers once more in migration mode, so that it discards that log. Restart one broker at"
-        f" a time, and only while no partition is under-replicated. {WHEN_DISCARDING_LOGS}. If later trimming of the"
-        " controller's log brings this finding back after those restarts, accept its id",
+        f" a time, and only while no partition is under-replicated. {WHEN_DISCARDING_LOGS}. If a later snapshot or"
+        " trimming of the controller's log brings this finding back after those restarts, accept its id",
         UNCHECKED_ID,
     )
 

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import trio
 
 from pykraft.client.log_copy import CopyError, LogCopy
-from pykraft.client.metadata_log import FetchError, fetch
+from pykraft.client.metadata_log import FetchError, SnapshotNotFoundError, fetch
 from pykraft.client.quorum import NodeClient, NodeRequestError, connected_to_leader
 from pykraft.log.batch import Batch, iter_batches, whole_batches
 from pykraft.log.errors import LogError
@@ -49,7 +50,8 @@ async def whole_history(controllers: Sequence[str], security: ClientSecurity | N
             copy = LogCopy(Path(directory), has_history=True)
             async with connected_to_leader(controllers, HISTORY_TIMEOUT_S, security) as (node, quorum):
                 while copy.end.offset < end:
-                    await copy.advance(node, quorum.leader_epoch)
+                    with suppress(SnapshotNotFoundError):  # The copy limits how often it begins anew.
+                        await copy.advance(node, quorum.leader_epoch)
                 earlier = await _delta_before(copy, node, quorum.leader_epoch)
             return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end, earlier)
     except FetchError as error:
@@ -58,8 +60,8 @@ async def whole_history(controllers: Sequence[str], security: ClientSecurity | N
         return None
 
 
-async def _delta_before(copy: LogCopy, node: NodeClient, leader_epoch: int) -> SingleDelta | None:
-    """Follow the records that precede the copy's snapshot. Return None if the leader deletes them meanwhile.
+async def _delta_before(copy: LogCopy, node: NodeClient, leader_epoch: int) -> SingleDelta:
+    """Follow the records that precede the copy's snapshot, as far as the leader still has them.
 
     A copy lacks such records if the leader has no snapshot at the start of its log. That is usual after a restart of
     Kafka's controller, which is also what puts a deleted topic's configs into a snapshot.
@@ -69,7 +71,9 @@ async def _delta_before(copy: LogCopy, node: NodeClient, leader_epoch: int) -> S
     while next_offset < skipped.stop:
         partition = await fetch(node, leader_epoch, next_offset, copy.end.epoch, 0)
         if not (data := whole_batches(partition.records or b"")):
-            return None
+            is_trimmed = partition.log_start_offset >= next_offset
+            # The records before a gap would lead to wrong conclusions about the snapshot.
+            delta, next_offset = SingleDelta(), partition.log_start_offset + 1 if is_trimmed else skipped.stop
         for batch in iter_batches(data):
             for offset, record in _wanted_records(batch):
                 if offset < skipped.stop:
@@ -84,7 +88,7 @@ def _wanted_records(batch: Batch) -> Iterator[tuple[int, Message]]:
             yield offset, decode_record(value).message
 
 
-def _history_in(log: StoredLog, end: int, earlier: SingleDelta | None) -> History:
+def _history_in(log: StoredLog, end: int, earlier: SingleDelta) -> History:
     start = log.start_offset
     history = History(DirectoryHistory(), SingleDelta(start - 1 if start else None, earlier))
 

@@ -73,18 +73,20 @@ class ScramUsers:
 class SingleDelta:
     """Follows a metadata log, and keeps what Kafka's replay of it as one delta would get wrong.
 
-    If the reading begins with a snapshot, `snapshot_offset` is the offset that all its records have. `earlier` has
-    followed the records from any offset up to that snapshot. If a topic was created in those records, each config of
-    the snapshot that they have not set since then is that of a deleted topic.
+    If the reading begins with a snapshot, `snapshot_offset` is the offset that all its records have.
+
+    `earlier` has followed the records from any offset up to that snapshot, and is used up here. It takes the configs of
+    a topic whose creation it has not seen for stale, and the snapshot clears them if that topic still exists. If it has
+    seen the creation, each config of the snapshot that no record has set since then is that of a deleted topic.
     """
 
     def __init__(self, snapshot_offset: int | None = None, earlier: SingleDelta | None = None) -> None:
         self.snapshot_offset = snapshot_offset
         self.lacks_records = False
         """Whether the snapshot was taken after the copy, so that it can hide a deletion."""
-        self.stale_configs: dict[str, set[str]] = {}
+        self.stale_configs: dict[str, set[str]] = earlier.stale_configs if earlier else {}
         """By topic name, the config keys for which Kafka keeps the value of a deleted topic."""
-        self.deleted_topics: set[str] = set()
+        self.deleted_topics: set[str] = earlier.deleted_topics if earlier else set()
         """The names of all deleted topics, including those that were created again."""
         self.scram: defaultdict[int, ScramUsers] = defaultdict(ScramUsers)
         """The users of each SCRAM mechanism, by its code."""
@@ -122,7 +124,8 @@ class SingleDelta:
 
     def _is_only_in_snapshot(self, config: ConfigRecord, offset: int) -> bool:
         own_keys = self._keys_at_snapshot.get(config.resource_name)
-        return offset == self.snapshot_offset and own_keys is not None and config.name not in own_keys
+        is_set_by_snapshot = offset == self.snapshot_offset and config.value is not None
+        return is_set_by_snapshot and own_keys is not None and config.name not in own_keys
 
     def _add_config(self, topic: str, key: str, *, is_set: bool) -> None:
         stale = self.stale_configs.pop(topic, set()) - {key}

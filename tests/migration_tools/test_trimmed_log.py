@@ -1,19 +1,24 @@
 """Tests `migration status` and `run` with simulated brokers, after the controller has trimmed its log."""
 
 from functools import partial
+from itertools import chain, repeat
 from unittest import mock
 
 import pytest
 import trio
 
+from pykraft.client import log_copy
+from pykraft.client.metadata_log import SnapshotNotFoundError
 from pykraft.image.model import ResourceType
 from pykraft.log.batch import encode_batch
+from pykraft.migration_tools import past_records
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import blocker
 from pykraft.migration_tools.orchestrator import agents, runner
 from pykraft.migration_tools.orchestrator.managed_node import CommandError
 from pykraft.migration_tools.orchestrator.migrate import migrate
 from pykraft.migration_tools.tasks import background_tasks
+from pykraft.protocol.messages.fetch_response import PartitionData
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.server import snapshots
 from pykraft.testing.migration.stages import Stages
@@ -169,28 +174,56 @@ def test_a_log_start_for_which_kafka_finds_no_snapshot_counts_as_deleted_records
     assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
 
 
-def test_records_before_the_only_known_snapshot_show_that_it_has_a_config_of_a_deleted_topic(migrated, status):
+@pytest.fixture
+def restarted(migrated, monkeypatch):
+    """Return a migration whose controller reports a log that starts now, where no snapshot ends, as Kafka's can."""
     m = migrated("dual-write", controller_settings=SNAPSHOTS)
-    c = m.controller
-    log_start = c.read(lambda image: image.offset)
+    log_start = m.controller.read(lambda image: image.offset)
+
+    def with_later_start(_, response):
+        response.responses[0].partitions[0].log_start_offset = log_start
+
+    m.controller.on("Fetch", change=with_later_start, times=None)
+    monkeypatch.setattr(log_copy, "EPOCHS_TRIED", 0)  # A snapshot may end there by chance.
+    return m
+
+
+def ids_after_a_snapshot(m, status):
+    for _ in range(2):  # The file of a snapshot exists before the controller serves it.
+        idle_until_a_snapshot(m)
+    return [each["id"] for each in status(m, *STRICT)["findings"]]
+
+
+def test_records_before_the_only_known_snapshot_show_that_it_has_a_config_of_a_deleted_topic(restarted, status):
+    c = restarted.controller
     c.alter_configs({"retention.ms": 777}, topic="orders")
     for topic in ("new", "recreated"):
         c.create_topic(topic, configs={"segment.ms": 600_000})
     # Like a restarted controller of Kafka's, this one gets a config that no record has set for the present topic.
     stale = ConfigRecord(ResourceType.TOPIC, "recreated", "retention.ms", "1")
     c.read(lambda image: image.apply(stale, image.offset, image.epoch))
-
-    def with_later_start(_, response):
-        response.responses[0].partitions[0].log_start_offset = log_start
-
-    def ids_after_a_snapshot():
-        for _ in range(2):  # The file of a snapshot exists before the controller serves it.
-            idle_until_a_snapshot(m)
-        return [each["id"] for each in status(m, *STRICT)["findings"]]
-
-    c.on("Fetch", change=with_later_start, times=None)
-    at_start = {"partitions": {"snapshot_id": {"end_offset": log_start}}}
-    c.on("FetchSnapshot", topics=at_start, error="UNKNOWN_SERVER_ERROR", times=None)
-    assert ids_after_a_snapshot() == ["replayed-log:topic:recreated", ID]
+    assert ids_after_a_snapshot(restarted, status) == ["replayed-log:topic:recreated", ID]
     c.alter_configs({"retention.ms": 777}, topic="recreated")
-    assert ids_after_a_snapshot() == [ID]
+    assert ids_after_a_snapshot(restarted, status) == [ID]
+
+
+def test_deletions_before_the_only_known_snapshot_are_found_while_the_leader_cleans_its_log(
+    restarted, status, monkeypatch
+):
+    c = restarted.controller
+    c.create_topic("trimmed")
+    later_start = c.read(lambda image: image.offset)
+    c.alter_configs({"retention.ms": 777}, topic="orders")
+    c.create_topic("gone", configs={"retention.ms": 777})
+    for topic in ("orders", "gone"):
+        c.delete_topic(topic)
+    c.create_topic("orders")
+
+    def first_call(owner, name, result):
+        results = chain([result], repeat(mock.DEFAULT))
+        monkeypatch.setattr(owner, name, mock.AsyncMock(wraps=getattr(owner, name), side_effect=results))
+
+    first_call(past_records, "fetch", PartitionData(log_start_offset=later_start))
+    first_call(log_copy, "save_snapshot", SnapshotNotFoundError("deleted"))
+    expected = {"replayed-log:topic:orders", "replayed-log:deleted-topic:gone", ID}
+    assert set(ids_after_a_snapshot(restarted, status)) == expected

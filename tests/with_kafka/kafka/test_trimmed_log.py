@@ -138,18 +138,22 @@ def test_changed_configs_and_leaders_need_no_further_restart_and_later_wrong_con
 
 def test_a_snapshot_with_the_bug_is_found_in_a_log_that_starts_where_no_snapshot_ends(tmp_path):
     with before_the_copy(tmp_path) as cluster:
-        cluster.create("daily", ONE_DAY)
+        cluster.create("daily")
         cluster.copy({"metadata.log.segment.ms": 2000})
-        data = cluster.controller.folder / "data"
+        data, config = cluster.controller.folder / "data", cluster.controller.folder / "server.properties"
         with_the_copy = set(data.glob("*/*.log"))
         until(lambda: len(set(data.glob("*/*.log")) - with_the_copy) > 1, "the controller has begun new segments")
+        # A controller replays each segment as a delta of its own, so the config and the deletion must share one.
+        edit_config(config, {"metadata.log.segment.ms": "3600000"})
+        cluster.fail_over()
+        cluster.set_configs("daily", ONE_DAY)
         cluster.delete("daily")
         recreate(cluster, "daily")
         cluster.create("new", ONE_DAY)
         cluster.set_configs("plain", DEFAULT_RETENTION)
-        edit_config(cluster.controller.folder / "server.properties", {key: str(ms) for key, ms in SNAPSHOTS.items()})
+        edit_config(config, {key: str(ms) for key, ms in SNAPSHOTS.items()})
         cluster.fail_over()
-        cluster.next_snapshot()
+        assert b"daily\x0dretention.ms" in cluster.next_snapshot().read_bytes()
         cluster.controller.stop()
         for segment in with_the_copy:  # Kafka's retention cannot be told to end at a certain segment.
             segment.unlink()
