@@ -74,7 +74,7 @@ async def run_cases(
     await trio.Path(directory).mkdir(parents=True, exist_ok=True)
     async with trio.open_nursery() as nursery:
         zookeeper = FakeZooKeeper() if run_only.startswith("Z") else None
-        process = SimulatedProcess(nursery, str(RELEASE), mutant, zookeeper, quiet_s)
+        process = SimulatedProcess(nursery, str(RELEASE), mutant, zookeeper, quiet_s, timeout_s)
         settings = Settings(process, directory, RELEASE, timeout_s, quiet_s, STARTS * timeout_s, zookeeper)
         kind = Broker if zookeeper is None else ZkBroker
         needs: dict[str, set[Need]] = {}

@@ -11,6 +11,7 @@ import trio
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.conformance.broker.target import RESPONSE_TIMEOUT_S
 from pykraft.conformance.case import Mutant
 from pykraft.errors import root_causes
 from pykraft.faults.kinds import ON
@@ -45,9 +46,13 @@ class SimulatedProcess:
         mutant: Mutant | None = None,
         zookeeper: FakeZooKeeper | None = None,
         quiet_s: float = 0.1,
+        response_timeout_s: float = RESPONSE_TIMEOUT_S,
     ) -> None:
         self._zookeeper = zookeeper
         self._quiet_s = quiet_s
+        # B-FWD-06 waits for this timeout, so it is below Kafka's minute. But B-FLT-01 and B-FWD-03 make the broker use
+        # seven connections for one request, and it must not give up before the suite does.
+        self._forwarding_timeout_s = max(10 * quiet_s, response_timeout_s)
         self.rules = Rules(seed=1)
         self.ended: str | None = None
         self._nursery = nursery
@@ -111,7 +116,7 @@ class SimulatedProcess:
             clients.metadata_fetcher.voters = dict(zip(map(int, voters), reached, strict=True))
             clients.channel.request_timeout_s = 3 * self._quiet_s
             clients.replicas.lag_time_max_s = 1.5 * self._quiet_s
-            clients.forwarder.timeout_s = 10 * self._quiet_s
+            clients.forwarder.timeout_s = self._forwarding_timeout_s
             more = values["data"].split(",")[1:]
             clients.lifecycle.more_directories = {random_uuid(self.rules.rng): Path(each) for each in more}
         if isinstance(self._mutant, Defect):

@@ -11,6 +11,7 @@ from typing import Final
 import pytest
 import trio
 
+from pykraft.conformance.broker.target import RESPONSE_TIMEOUT_S
 from pykraft.conformance.case import Mutant, on
 from pykraft.conformance.report import Verdict, outcome
 from tests.conformance.broker_runs import run_cases
@@ -32,11 +33,9 @@ ALSO_AFFECTED: Final = {
 QUIET_PERIOD_S: Final = 0.4
 """The simulated broker's own timeouts are multiples of this period, and must not expire on a busy machine.
 
-It retries a forwarded request for 10 periods. B-FLT-01 and B-FWD-03 make it use seven connections for one request,
-which can take two seconds. It drops a follower from the ISR after 1.5 periods, which must be well above the longest
-stall that the runner does not notice (STALL_S).
+It drops a follower from the ISR after 1.5 periods, which must be well above the longest stall that the runner does
+not notice (STALL_S).
 """
-RESPONSE_TIMEOUT_S: Final = 10 * QUIET_PERIOD_S
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(900)]  # Each defect takes over a minute.
 
