@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 from trio.testing import wait_all_tasks_blocked
 
 from pykraft.image.metadata_image import MetadataImage
@@ -170,6 +171,23 @@ async def test_full_metadata_of_a_superseded_controller_epoch_is_never_sent(monk
         cluster.channels.publish_full(cluster.image, 6)
         await cluster.broker.wait_for(lambda: len(cluster.broker.received) == 2)
         assert [body.controller_epoch for _, body in cluster.broker.received] == [7, 7]
+
+
+async def test_a_broker_that_is_published_while_the_controller_stops_gets_no_channel():
+    """The writer finishes an append after its cancellation, so it can publish in any turn of the channels' end."""
+    cluster = Cluster(Broker())
+    async with trio.open_nursery() as nursery:
+        await nursery.start(cluster.channels.run)
+        nursery.cancel_scope.cancel()
+        for turn in range(10):
+            cluster.register(epoch=turn, broker_id=turn)
+            cluster.publish()
+            await trio.lowlevel.cancel_shielded_checkpoint()
+        with trio.CancelScope(shield=True):
+            await trio.testing.wait_all_tasks_blocked()
+        assert not nursery.child_tasks
+    cluster.register(epoch=10, broker_id=10)
+    cluster.publish()
 
 
 async def test_an_unanswered_request_is_sent_again_on_a_new_connection() -> None:

@@ -210,6 +210,7 @@ class BrokerChannels:
         self._more = trio.Event()
         self._large_requests = trio.Semaphore(LARGE_REQUESTS_MAX)
         self._nursery: trio.Nursery | None = None
+        self._is_stopping = False
 
     def undeleted_replicas(self, image: MetadataImage, broker_id: int) -> Iterator[Replica]:
         """Yield the replicas whose deletion a broker has not acknowledged.
@@ -223,7 +224,10 @@ class BrokerChannels:
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             task_status.started()
-            await self._build_batches()
+            try:
+                await self._build_batches()
+            finally:
+                self._is_stopping = True
 
     # -- changes -------------------------------------------------------------------------------------------------
 
@@ -430,6 +434,8 @@ class BrokerChannels:
                 self._add(broker)
 
     def _add(self, broker: BrokerRegistration) -> None:
+        if self._is_stopping:
+            return  # A cancelled writer finishes its append, and can publish it after the nursery has closed.
         endpoint = self._endpoint(broker)
         if endpoint is None:
             log.error(
