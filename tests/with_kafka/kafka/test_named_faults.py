@@ -27,7 +27,11 @@ pytestmark = [pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 OLD, NEW = "3.8.1", "3.9.1"
 DEADLINE_S = 120
-SETTINGS = {"auto.leader.rebalance.enable": "false", "broker.session.timeout.ms": 30_000}
+SETTINGS = {
+    "auto.leader.rebalance.enable": "false",
+    "broker.session.timeout.ms": 30_000,
+    "log.retention.ms": -1,  # The messages are dated 1970, so Kafka would delete them 30 s after a broker's start.
+}
 TOPICS = {"a": [1, 2], "b": [1, 2], "alone-a": [1], "alone-b": [1]}
 """The replicas of each topic. Broker 1 keeps `a` and `b` in different log directories, as it does the `alone-` pair."""
 
