@@ -215,7 +215,10 @@ class LeadersLog:
         is_of_snapshot = reader is not None and reader.batch is None
         if is_of_snapshot and offset != self.delta.snapshot_offset:
             self.delta, self._has_unread_past = SingleDelta(offset), True
-        self.delta.add(record, offset)
+        # The search of the past can have begun at a snapshot that is ahead of the reader.
+        is_covered = self.delta.snapshot_offset is not None and offset <= self.delta.snapshot_offset
+        if is_of_snapshot or not is_covered:
+            self.delta.add(record, offset)
         if reader is not None and reader.batch is not None and (change := _change(record, offset, reader.batch)):
             self.unwritten.changes.append(change)
 

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import trio
 
 from pykraft.client.log_copy import CopyError, LogCopy
-from pykraft.client.metadata_log import FetchError, SnapshotNotFoundError, fetch
+from pykraft.client.metadata_log import SNAPSHOT_RESTARTS_MAX, FetchError, SnapshotNotFoundError, fetch
 from pykraft.client.quorum import NodeClient, NodeRequestError, connected_to_leader
 from pykraft.log.batch import Batch, iter_batches, whole_batches
 from pykraft.log.errors import LogError
@@ -49,15 +48,25 @@ async def whole_history(controllers: Sequence[str], security: ClientSecurity | N
         with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
             copy = LogCopy(Path(directory), has_history=True)
             async with connected_to_leader(controllers, HISTORY_TIMEOUT_S, security) as (node, quorum):
-                while copy.end.offset < end:
-                    with suppress(SnapshotNotFoundError):  # The copy limits how often it begins anew.
-                        await copy.advance(node, quorum.leader_epoch)
+                await _copy_up_to(end, copy, node, quorum.leader_epoch)
                 earlier = await _delta_before(copy, node, quorum.leader_epoch)
             return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end, earlier)
     except FetchError as error:
         raise NodeRequestError(f"the history of the metadata log cannot be read: {error}") from error
     except (CopyError, LogError, ProtocolError, OSError):
         return None
+
+
+async def _copy_up_to(end: int, copy: LogCopy, node: NodeClient, leader_epoch: int) -> None:
+    """Copy the log up to offset `end`. Raises FetchError if the leader keeps deleting the snapshots that it names."""
+    deleted_snapshots = 0
+    while copy.end.offset < end:
+        try:
+            await copy.advance(node, leader_epoch)
+        except SnapshotNotFoundError:
+            deleted_snapshots += 1
+            if deleted_snapshots == SNAPSHOT_RESTARTS_MAX:
+                raise
 
 
 async def _delta_before(copy: LogCopy, node: NodeClient, leader_epoch: int) -> SingleDelta:

@@ -124,8 +124,7 @@ class SingleDelta:
 
     def _is_only_in_snapshot(self, config: ConfigRecord, offset: int) -> bool:
         own_keys = self._keys_at_snapshot.get(config.resource_name)
-        is_set_by_snapshot = offset == self.snapshot_offset and config.value is not None
-        return is_set_by_snapshot and own_keys is not None and config.name not in own_keys
+        return offset == self.snapshot_offset and own_keys is not None and config.name not in own_keys
 
     def _add_config(self, topic: str, key: str, *, is_set: bool) -> None:
         stale = self.stale_configs.pop(topic, set()) - {key}

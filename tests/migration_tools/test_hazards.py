@@ -110,14 +110,3 @@ def test_many_findings_are_shortened_and_none_shows_the_deleted_topics_value():
         recreate(history, f"topic-{number}")
     texts = shortened(replay_hazards(history.image, history.delta))
     assert (len(texts), "15 further" in texts[-1], "12345" in str(texts)) == (11, True, False)
-
-
-def test_a_deleted_key_that_is_read_again_at_the_offset_of_the_snapshot_is_not_stale():
-    history = History()
-    history.create("orders")
-    for value in ("1", None):
-        history.configure("orders", "retention.ms", value)
-    delta = SingleDelta(history.image.offset, history.delta)
-    for record in (history.records[0], history.records[-1]):
-        delta.add(record, history.image.offset)
-    assert delta.stale_configs == {}

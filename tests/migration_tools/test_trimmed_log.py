@@ -9,11 +9,13 @@ import trio
 
 from pykraft.client import log_copy
 from pykraft.client.metadata_log import SnapshotNotFoundError
+from pykraft.client.quorum import NodeRequestError
 from pykraft.image.model import ResourceType
 from pykraft.log.batch import encode_batch
-from pykraft.migration_tools import past_records
+from pykraft.migration_tools import leaders_log, past_records
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import blocker
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.orchestrator import agents, runner
 from pykraft.migration_tools.orchestrator.managed_node import CommandError
 from pykraft.migration_tools.orchestrator.migrate import migrate
@@ -227,3 +229,41 @@ def test_deletions_before_the_only_known_snapshot_are_found_while_the_leader_cle
     first_call(log_copy, "save_snapshot", SnapshotNotFoundError("deleted"))
     expected = {"replayed-log:topic:orders", "replayed-log:deleted-topic:gone", ID}
     assert set(ids_after_a_snapshot(restarted, status)) == expected
+
+
+def test_a_snapshot_that_is_never_served_is_an_error_and_the_next_search_tries_again(restarted, status):
+    c = restarted.controller
+    c.create_topic("trimmed")
+    c.create_topic("gone", configs={"retention.ms": 777})
+    c.delete_topic("gone")
+    assert "replayed-log:deleted-topic:gone" in ids_after_a_snapshot(restarted, status)
+    log = LeadersLog([c.address])
+    with (
+        mock.patch.object(log_copy, "save_snapshot", side_effect=SnapshotNotFoundError("deleted")),
+        pytest.raises(NodeRequestError, match="the history of the metadata log cannot be read"),
+    ):
+        trio.run(log.read_deletions)
+    trio.run(log.read_deletions)
+    assert log.delta.stale_configs == {"gone": {"retention.ms"}}
+
+
+def test_a_topic_that_is_recreated_and_snapshotted_during_the_search_stays_a_finding(restarted, status, monkeypatch):
+    c = restarted.controller
+    ids_after_a_snapshot(restarted, status)
+
+    def recreate():
+        c.alter_configs({"retention.ms": 777}, topic="orders")
+        c.delete_topic("orders")
+        c.create_topic("orders")
+        for _ in range(2):
+            idle_until_a_snapshot(restarted)
+
+    async def later_history(*arguments):
+        await trio.to_thread.run_sync(recreate)
+        return await past_records.whole_history(*arguments)
+
+    monkeypatch.setattr(leaders_log, "whole_history", later_history)
+    log = LeadersLog([c.address])
+    for _ in range(2):  # The second call fetches the records that the search has already seen.
+        trio.run(log.read_deletions)
+        assert "retention.ms" in log.delta.stale_configs.get("orders", ())
