@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 import trio
-import trio.testing
 from trio.testing import wait_all_tasks_blocked
 
 from pykraft.image.metadata_image import MetadataImage
@@ -184,7 +183,7 @@ async def test_a_broker_that_is_published_while_the_controller_stops_gets_no_cha
             cluster.publish()
             await trio.lowlevel.cancel_shielded_checkpoint()
         with trio.CancelScope(shield=True):
-            await trio.testing.wait_all_tasks_blocked()
+            await wait_all_tasks_blocked()
         assert not nursery.child_tasks
     cluster.register(epoch=10, broker_id=10)
     cluster.publish()
