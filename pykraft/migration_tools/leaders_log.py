@@ -173,9 +173,13 @@ class LeadersLog:
 
     async def _read_past(self, image: MetadataImage) -> None:
         whole = await whole_history(self.search.addresses, self._security, image.offset + 1)
-        directories, self.delta = whole or (self.directories, self.delta)
+        directories = self.directories if whole is None else whole.directories
         directories.supersede(self.directories)
         self.directories, self._has_unread_past = directories, False
+        # The leader may have trimmed records that `delta` has already followed.
+        followed_from = 0 if self.delta.snapshot_offset is None else self.delta.snapshot_offset + 1
+        if whole is not None and whole.first_offset <= followed_from:
+            self.delta = whole.delta
 
     async def read_hidden_changes(self, image: MetadataImage) -> None:
         """Fetch the changes that ZooKeeper still lacks and that were only seen as part of a snapshot.

@@ -37,6 +37,8 @@ class History(NamedTuple):
 
     directories: DirectoryHistory
     delta: SingleDelta
+    first_offset: int
+    """The offset from which the leader still had the records."""
 
 
 async def whole_history(controllers: Sequence[str], security: ClientSecurity | None, end: int) -> History | None:
@@ -50,7 +52,7 @@ async def whole_history(controllers: Sequence[str], security: ClientSecurity | N
             async with connected_to_leader(controllers, HISTORY_TIMEOUT_S, security) as (node, quorum):
                 await _copy_up_to(end, copy, node, quorum.leader_epoch)
                 earlier = await _delta_before(copy, node, quorum.leader_epoch)
-            return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end, earlier)
+            return await trio.to_thread.run_sync(_history_in, copy, end, earlier)
     except FetchError as error:
         raise NodeRequestError(f"the history of the metadata log cannot be read: {error}") from error
     except (CopyError, LogError, ProtocolError, OSError):
@@ -97,14 +99,16 @@ def _wanted_records(batch: Batch) -> Iterator[tuple[int, Message]]:
             yield offset, decode_record(value).message
 
 
-def _history_in(log: StoredLog, end: int, earlier: SingleDelta) -> History:
+def _history_in(copy: LogCopy, end: int, earlier: SingleDelta) -> History:
+    log = StoredLog.at(copy.directory)
     start = log.start_offset
-    history = History(DirectoryHistory(), SingleDelta(start - 1 if start else None, earlier))
+    first_offset = min(start, copy.skipped_offsets.start)
+    history = History(DirectoryHistory(), SingleDelta(start - 1 if start else None, earlier), first_offset)
 
     def add(batch: Batch, snapshot_offset: int | None = None) -> None:
         for offset, record in _wanted_records(batch):
             if snapshot_offset is not None or offset < end:
-                for part in history:
+                for part in history.directories, history.delta:
                     part.add(record, offset if snapshot_offset is None else snapshot_offset)
 
     if start:

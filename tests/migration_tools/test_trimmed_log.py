@@ -176,10 +176,8 @@ def test_a_log_start_for_which_kafka_finds_no_snapshot_counts_as_deleted_records
     assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
 
 
-@pytest.fixture
-def restarted(migrated, monkeypatch):
-    """Return a migration whose controller reports a log that starts now, where no snapshot ends, as Kafka's can."""
-    m = migrated("dual-write", controller_settings=SNAPSHOTS)
+def report_a_log_that_starts_now(m, monkeypatch):
+    """Make the controller report a log that starts where no snapshot ends, as Kafka's can after a restart."""
     log_start = m.controller.read(lambda image: image.offset)
 
     def with_later_start(_, response):
@@ -187,6 +185,12 @@ def restarted(migrated, monkeypatch):
 
     m.controller.on("Fetch", change=with_later_start, times=None)
     monkeypatch.setattr(log_copy, "EPOCHS_TRIED", 0)  # A snapshot may end there by chance.
+
+
+@pytest.fixture
+def restarted(migrated, monkeypatch):
+    m = migrated("dual-write", controller_settings=SNAPSHOTS)
+    report_a_log_that_starts_now(m, monkeypatch)
     return m
 
 
@@ -267,3 +271,25 @@ def test_a_topic_that_is_recreated_and_snapshotted_during_the_search_stays_a_fin
     for _ in range(2):  # The second call fetches the records that the search has already seen.
         trio.run(log.read_deletions)
         assert "retention.ms" in log.delta.stale_configs.get("orders", ())
+
+
+def test_a_recreation_that_was_read_stays_a_finding_if_the_leader_trims_it_before_the_search(migrated, monkeypatch):
+    m = migrated("dual-write", controller_settings=SNAPSHOTS)
+    c, log = m.controller, LeadersLog([m.controller.address])
+    for _ in range(2):
+        idle_until_a_snapshot(m)
+    trio.run(log.read)
+    c.alter_configs({"retention.ms": 777}, topic="orders")
+    c.delete_topic("orders")
+    c.create_topic("orders")
+
+    async def history_after_trimming(*arguments):
+        await trio.to_thread.run_sync(report_a_log_that_starts_now, m, monkeypatch)
+        for _ in range(2):
+            await trio.to_thread.run_sync(idle_until_a_snapshot, m)
+        return await past_records.whole_history(*arguments)
+
+    monkeypatch.setattr(leaders_log, "whole_history", history_after_trimming)
+    assert log.hides_deletions
+    trio.run(log.read_deletions)
+    assert "retention.ms" in log.delta.stale_configs.get("orders", ())
