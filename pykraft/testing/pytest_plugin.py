@@ -81,7 +81,8 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     for name, options in MARKS.items():
         config.addinivalue_line("markers", f"{name}(**options): options for the fixture {name}: {options}")
-    if jar_cache := os.environ.get("PYKRAFT_JARS"):  # Tests often change the working directory.
+    jar_cache = os.environ.get("PYKRAFT_JARS")
+    if jar_cache and not Path(jar_cache).is_absolute():  # Tests often change the working directory.
         from pykraft.common.user_files import user_path
 
         environment = pytest.MonkeyPatch()

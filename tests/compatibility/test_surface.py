@@ -52,7 +52,8 @@ None stands for the same value, but lets the function detect whether the caller 
 
 @pytest.mark.integration
 @pytest.mark.parametrize("part", PARTS)
-def test_no_released_public_api_has_been_removed_or_narrowed(part, tmp_path):
+def test_no_released_public_api_has_been_removed_or_narrowed(part, tmp_path, monkeypatch):
+    monkeypatch.setenv("PYKRAFT_JARS", ".jars")  # A relative path gives the pytest plugin more to configure.
     subprocess.run([sys.executable, "-m", "tools.public_api", ROOT, tmp_path, "--part", part], cwd=ROOT, check=True)
     current = read(tmp_path / f"{part}.txt")
     found = []

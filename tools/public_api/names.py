@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from contextlib import ExitStack
 from types import SimpleNamespace
 from typing import Final
 
@@ -108,5 +109,7 @@ def _plugin() -> Listing:
             found[f"fixture {marker.name or name}"] = f"= {marker.scope}"
     marks: list[str] = []
     if hasattr(plugin, "pytest_configure"):
-        plugin.pytest_configure(SimpleNamespace(addinivalue_line=lambda _, line: marks.append(line)))
+        with ExitStack() as cleanups:
+            config = SimpleNamespace(addinivalue_line=lambda _, line: marks.append(line), add_cleanup=cleanups.callback)
+            plugin.pytest_configure(config)
     return found | {f"mark {line.partition('(')[0]}": "" for line in marks}
