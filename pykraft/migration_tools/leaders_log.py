@@ -176,10 +176,15 @@ class LeadersLog:
         directories = self.directories if whole is None else whole.directories
         directories.supersede(self.directories)
         self.directories, self._has_unread_past = directories, False
-        # The leader may have trimmed records that `delta` has already followed.
+        if whole is None:
+            return
         followed_from = 0 if self.delta.snapshot_offset is None else self.delta.snapshot_offset + 1
-        if whole is not None and whole.first_offset <= followed_from:
+        if whole.first_offset <= followed_from:
             self.delta = whole.delta
+        else:
+            # Only `delta` has seen the records that are trimmed now, and only the search has seen the later snapshot.
+            for topic, keys in whole.delta.stale_configs.items():
+                self.delta.stale_configs.setdefault(topic, set()).update(keys)
 
     async def read_hidden_changes(self, image: MetadataImage) -> None:
         """Fetch the changes that ZooKeeper still lacks and that were only seen as part of a snapshot.

@@ -51,8 +51,8 @@ async def whole_history(controllers: Sequence[str], security: ClientSecurity | N
             copy = LogCopy(Path(directory), has_history=True)
             async with connected_to_leader(controllers, HISTORY_TIMEOUT_S, security) as (node, quorum):
                 await _copy_up_to(end, copy, node, quorum.leader_epoch)
-                earlier = await _delta_before(copy, node, quorum.leader_epoch)
-            return await trio.to_thread.run_sync(_history_in, copy, end, earlier)
+                earlier, earlier_from = await _delta_before(copy, node, quorum.leader_epoch)
+            return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end, earlier, earlier_from)
     except FetchError as error:
         raise NodeRequestError(f"the history of the metadata log cannot be read: {error}") from error
     except (CopyError, LogError, ProtocolError, OSError):
@@ -71,26 +71,29 @@ async def _copy_up_to(end: int, copy: LogCopy, node: NodeClient, leader_epoch: i
                 raise
 
 
-async def _delta_before(copy: LogCopy, node: NodeClient, leader_epoch: int) -> SingleDelta:
+async def _delta_before(copy: LogCopy, node: NodeClient, leader_epoch: int) -> tuple[SingleDelta, int]:
     """Follow the records that precede the copy's snapshot, as far as the leader still has them.
 
     A copy lacks such records if the leader has no snapshot at the start of its log. That is usual after a restart of
     Kafka's controller, which is also what puts a deleted topic's configs into a snapshot.
+
+    Also returns the offset from which the records were followed without a gap.
     """
     delta, skipped = SingleDelta(), copy.skipped_offsets
-    next_offset = skipped.start
+    first_offset = next_offset = skipped.start
     while next_offset < skipped.stop:
         partition = await fetch(node, leader_epoch, next_offset, copy.end.epoch, 0)
         if not (data := whole_batches(partition.records or b"")):
             is_trimmed = partition.log_start_offset >= next_offset
             # The records before a gap would lead to wrong conclusions about the snapshot.
             delta, next_offset = SingleDelta(), partition.log_start_offset + 1 if is_trimmed else skipped.stop
+            first_offset = next_offset
         for batch in iter_batches(data):
             for offset, record in _wanted_records(batch):
                 if offset < skipped.stop:
                     delta.add(record, offset)
             next_offset = batch.header.next_offset
-    return delta
+    return delta, first_offset
 
 
 def _wanted_records(batch: Batch) -> Iterator[tuple[int, Message]]:
@@ -99,10 +102,9 @@ def _wanted_records(batch: Batch) -> Iterator[tuple[int, Message]]:
             yield offset, decode_record(value).message
 
 
-def _history_in(copy: LogCopy, end: int, earlier: SingleDelta) -> History:
-    log = StoredLog.at(copy.directory)
+def _history_in(log: StoredLog, end: int, earlier: SingleDelta, earlier_from: int) -> History:
     start = log.start_offset
-    first_offset = min(start, copy.skipped_offsets.start)
+    first_offset = min(start, earlier_from)
     history = History(DirectoryHistory(), SingleDelta(start - 1 if start else None, earlier), first_offset)
 
     def add(batch: Batch, snapshot_offset: int | None = None) -> None:

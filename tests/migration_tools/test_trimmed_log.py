@@ -273,7 +273,7 @@ def test_a_topic_that_is_recreated_and_snapshotted_during_the_search_stays_a_fin
         assert "retention.ms" in log.delta.stale_configs.get("orders", ())
 
 
-def test_a_recreation_that_was_read_stays_a_finding_if_the_leader_trims_it_before_the_search(migrated, monkeypatch):
+def test_a_search_after_trimming_adds_its_findings_to_those_that_were_already_read(migrated, monkeypatch):
     m = migrated("dual-write", controller_settings=SNAPSHOTS)
     c, log = m.controller, LeadersLog([m.controller.address])
     for _ in range(2):
@@ -283,13 +283,42 @@ def test_a_recreation_that_was_read_stays_a_finding_if_the_leader_trims_it_befor
     c.delete_topic("orders")
     c.create_topic("orders")
 
-    async def history_after_trimming(*arguments):
-        await trio.to_thread.run_sync(report_a_log_that_starts_now, m, monkeypatch)
+    def trim_and_write_a_faulty_snapshot():
+        report_a_log_that_starts_now(m, monkeypatch)
+        c.create_topic("recreated")
+        stale = ConfigRecord(ResourceType.TOPIC, "recreated", "retention.ms", "1")
+        c.read(lambda image: image.apply(stale, image.offset, image.epoch))
         for _ in range(2):
-            await trio.to_thread.run_sync(idle_until_a_snapshot, m)
+            idle_until_a_snapshot(m)
+
+    async def history_after_trimming(*arguments):
+        await trio.to_thread.run_sync(trim_and_write_a_faulty_snapshot)
         return await past_records.whole_history(*arguments)
 
     monkeypatch.setattr(leaders_log, "whole_history", history_after_trimming)
-    assert log.hides_deletions
+    for _ in range(2):
+        trio.run(log.read_deletions)
+        assert log.delta.stale_configs.keys() == {"orders", "recreated"}
+
+
+def test_a_recreation_that_was_read_stays_a_finding_if_the_leader_trims_it_during_the_search(restarted, monkeypatch):
+    c, log = restarted.controller, LeadersLog([restarted.controller.address])
+    for _ in range(2):
+        idle_until_a_snapshot(restarted)
+    trio.run(log.read)
+    c.alter_configs({"retention.ms": 777}, topic="orders")
+    c.delete_topic("orders")
+    c.create_topic("orders")
+    trimmed = PartitionData(log_start_offset=c.read(lambda image: image.offset))
+
+    async def later_history(*arguments):
+        for _ in range(2):
+            await trio.to_thread.run_sync(idle_until_a_snapshot, restarted)
+        return await past_records.whole_history(*arguments)
+
+    responses = chain([trimmed], repeat(mock.DEFAULT))
+    monkeypatch.setattr(past_records, "fetch", mock.AsyncMock(wraps=past_records.fetch, side_effect=responses))
+    monkeypatch.setattr(leaders_log, "whole_history", later_history)
     trio.run(log.read_deletions)
+    assert past_records.fetch.called
     assert "retention.ms" in log.delta.stale_configs.get("orders", ())
