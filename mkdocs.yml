@@ -155,7 +155,9 @@ nav:
       - conformance/rules/broker-failures.md
       - conformance/rules/broker-zookeeper.md
       - Conformance results: conformance/README.md
-  - Changelog: CHANGELOG.md
+  - Changelog:
+      - Recent versions: CHANGELOG.md
+      - Before 0.11.0: earlier-changes.md
   - Internals:
       - Contributing: CONTRIBUTING.md
       - Architecture: internals/architecture.md

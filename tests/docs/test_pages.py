@@ -73,6 +73,7 @@ PAGES: Final = {
     name: text for name, text in ALL.items() if not re.search(r"tutorials/|adding-an?-(api|case|record)", name)
 }
 """The Markdown pages whose code blocks are tested here. test_tutorials.py and test_adding_*.py cover the rest."""
+WITH_FORMER_OPTIONS: Final = ("CHANGELOG.md", "docs/earlier-changes.md", "docs/reference/stability.md")
 
 
 def blocks(text: str, language: str) -> list[str]:
@@ -270,7 +271,8 @@ def prose(text: str) -> str:
 
 
 @pytest.mark.parametrize(
-    "page", [name for name in PAGES if name not in ("CHANGELOG.md", "docs/reference/stability.md")]
+    "page",
+    [name for name in PAGES if name not in WITH_FORMER_OPTIONS],
 )
 def test_every_documented_command_and_its_options_exist(page: str) -> None:
     text = PAGES[page]
@@ -295,7 +297,7 @@ def test_every_option_mentioned_without_its_command_exists() -> None:
     commands = [(name, *below) for name in main.COMMANDS for below in [(), *zip(subcommands(name))]]
     known = FOREIGN_OPTIONS.union(*(options(*command) for command in commands))
     manual = {
-        name: text for name, text in PAGES.items() if name.startswith("docs/") and name != "docs/reference/stability.md"
+        name: text for name, text in PAGES.items() if name.startswith("docs/") and name not in WITH_FORMER_OPTIONS
     }
     named = {(name, option) for name, text in manual.items() for option in re.findall(r"`(--[a-z-]+)", prose(text))}
     assert len(named) > 50

@@ -36,6 +36,7 @@ SEARCH_BOOSTS: Final = {
     "CONTRIBUTING.md": 0.3,
     "internals": 0.3,
     "CHANGELOG.md": 0.1,
+    "earlier-changes.md": 0.1,
     "conformance": 0.01,
 }
 """The weight in the site's search ranking, by top-level directory or page. Other pages get GUIDE_BOOST."""
