@@ -6,8 +6,7 @@ pykraft is imported only when the session starts, because pytest must load pykra
 import sys
 from pkgutil import resolve_name
 
-_GROUPS = "pykraft.conformance.endpoint.generator.consumer_groups:ConsumerGroups"
-RENAMED = {f"{_GROUPS}.administer": f"{_GROUPS}.send_admin_request"}
+RENAMED = {}
 """Maps each former internal name to its current name. Both have the form `MODULE` or `MODULE:NAME`."""
 
 

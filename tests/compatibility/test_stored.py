@@ -32,9 +32,11 @@ from pykraft.migration_tools.orchestrator.plan import read_plan
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.testing import controller, kafka_migration, quorum
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
+from pykraft.testing.migration.handle import stages_of
 from pykraft.zookeeper.port import Create
 from tools.public_api.dual_write import GCM, KEY_PASSWORD, SPELLINGS
 from tools.public_api.endpoint import failing_run
+from tools.public_api.further_restart import STATE_ZNODE, trimmed_migration
 from tools.public_api.samples import (
     CLUSTER_ID,
     DATA,
@@ -393,7 +395,15 @@ def test_a_stored_disk_survey_still_reports_a_renamed_segment(stored):
 
 @since("0.7.0")
 def test_a_stored_conformance_report_loads_with_the_reason_text_of_a_passed_case(stored, request):
-    suites = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5", "5dd43ac5": "6", "ee1b7011": "6", "f0ee0824": "7"}
+    suites = {
+        "46ecef48": "3",
+        "fb7e5ba6": "4",
+        "f14c3a7a": "5",
+        "5dd43ac5": "6",
+        "ee1b7011": "6",
+        "f0ee0824": "7",
+        "142d0435": "8",
+    }
     suite = suites[request.node.callspec.id]
     path = stored / "report-note.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
@@ -539,3 +549,44 @@ def test_dual_write_resumes_on_stored_znodes_that_are_ahead_of_the_migration_zno
             c.migration.wait("DUAL_WRITE", TIMEOUT_S)
             assert b"777" in zookeeper.get("/config/topics/orders")
             assert json.loads(zookeeper.get("/brokers/topics/later")) == later
+
+
+@since("0.13.0")
+def test_a_stored_agent_report_has_a_revision_that_makes_the_further_restart(stored):
+    contents, path = json.loads((stored / "znodes.json").read_text()), znodes.report_path(0)
+    assert znodes.decode(path, contents[path].encode(), znodes.AgentReport).revision >= 2
+
+
+@pytest.mark.integration
+@since("0.13.0")
+@pytest.mark.parametrize(
+    ("moment", "goal", "expected_restarts"),
+    [
+        ("during", "kraft-brokers", ["migration", "KRaft"]),
+        ("after", "kraft-brokers", ["KRaft"]),
+        ("during", "back", ["migration", "ZooKeeper"]),
+        ("after", "back", ["ZooKeeper"]),
+    ],
+)
+def test_a_run_that_ended_in_the_further_restart_of_a_broker_is_resumed_and_rolled_back(
+    stored, monkeypatch, moment, goal, expected_restarts
+):
+    """The stored state gets the broker epoch of this test's cluster."""
+    sample = json.loads((stored / "further-restart.json").read_text())[moment]
+    state = json.loads(sample["znode"])
+    decoded = znodes.decode(STATE_ZNODE, sample["znode"].encode(), znodes.SharedState)
+    assert includes(json.loads(znodes.encode(decoded)), state)
+    assert (decoded.is_repeat, decoded.last.is_seen) == (moment == "during", False)
+    with trimmed_migration() as m:
+        monkeypatch.setattr(MetadataLog, "clean", lambda *_, **__: [])  # More trimming needs another restart.
+        stages, restarts = stages_of(m), []
+        properties = stages.nodes.path(1)
+        state["last"]["epoch_before"] = m.controller.read(lambda image: image.brokers[1].epoch)
+        if sample["is_due"]:
+            shutil.copy(properties, f"{properties}.restart-due")
+        else:
+            m.broker(1).restart()
+        m.zookeeper.set(STATE_ZNODE, json.dumps(state))
+        stages.nodes.on_restart = lambda node_id: restarts.append((node_id, stages.nodes.mode(node_id).label))
+        assert stages.run(goal, print, TIMEOUT_S).reached
+    assert [mode for node_id, mode in restarts if node_id == 1] == expected_restarts

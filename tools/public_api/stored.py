@@ -19,7 +19,7 @@ from unittest.mock import patch
 
 import trio
 
-from tools.public_api import checkout_arguments, commands, dual_write
+from tools.public_api import checkout_arguments, commands, dual_write, further_restart
 from tools.public_api.endpoint import failing_run, names_stopped_clients, run_that_stops_a_client
 from tools.public_api.members import find
 from tools.public_api.samples import (
@@ -132,6 +132,8 @@ def main() -> None:
         if find("pykraft.conformance.controller.histories") is not None:
             _report_of_histories()
             dual_write.store_rejected_write()
+        if find("pykraft.migration_tools.unchecked_brokers") is not None:
+            further_restart.store_states()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 

@@ -26,6 +26,7 @@ RELEASES: Final = (
     Release("0.10.0", "5dd43ac5"),
     Release("0.11.0", "ee1b7011"),
     Release("0.12.0", "f0ee0824"),
+    Release("0.13.0", "142d0435"),
 )
 """All releases of pykraft, oldest first."""
 
