@@ -60,7 +60,7 @@ class RunFrame(NamedTuple):
 class Dump(ABC):
     """Formats one log file as text. The public attributes collect the gaps and damage found while reading."""
 
-    def __init__(self, path: Path, release: str, *, progress: Progress | None = None) -> None:
+    def __init__(self, path: Path, release: str | None, *, progress: Progress | None = None) -> None:
         self.path = path
         self.release = release
         self.gaps: list[Gap] = []

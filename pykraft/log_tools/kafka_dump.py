@@ -29,7 +29,7 @@ from pykraft.log_tools.dump import Dump, Progress, RunFrame
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.locate import base_offset, checkpoint_of
 from pykraft.log_tools.record_runs import RecordShape
-from pykraft.log_tools.record_text import minor_of, payload, type_name
+from pykraft.log_tools.record_text import DEFAULT_RELEASE, minor_of, payload, type_name
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
 
@@ -53,10 +53,10 @@ class KafkaDump(Dump):
     """Formats a file as the kafka-dump-log of a given release does, without the first line `Dumping …`."""
 
     def __init__(
-        self, path: Path, release: str, *, skip_record_metadata: bool = False, progress: Progress | None = None
+        self, path: Path, release: str | None, *, skip_record_metadata: bool = False, progress: Progress | None = None
     ) -> None:
         super().__init__(path, release, progress=progress)
-        self._minor = minor_of(release)
+        self._minor = minor_of(release or DEFAULT_RELEASE)
         self._skip = skip_record_metadata
 
     def begin(self) -> str:

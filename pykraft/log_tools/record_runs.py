@@ -153,7 +153,7 @@ class Run(NamedTuple):
 class Finder:
     """Learns the byte layouts of records, and finds consecutive records that share one."""
 
-    def __init__(self, release: str) -> None:
+    def __init__(self, release: str | None) -> None:
         self._release = release
         self._shapes: dict[bytes, list[RecordShape]] = {}  # by the first two bytes of a record
         self._count = 0
@@ -187,7 +187,7 @@ class Finder:
             self._shapes.setdefault(record[:2], []).append(shape)
 
 
-def _body(value: bytes, release: str) -> Shaped | None:
+def _body(value: bytes, release: str | None) -> Shaped | None:
     """Return the layout of a record's fields, or None if the record cannot be formatted in bulk."""
     try:
         message, version, read_as = parse(value, release)

@@ -20,6 +20,8 @@ from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import AnyStruct, Message
 
 FRAME_VERSION: Final = 1
+DEFAULT_RELEASE: Final = "3.9"
+"""The release whose output is matched if none is chosen, for all that it can read in full."""
 _SHORT_MAX: Final = 32_767
 _VARINT_BYTES_MAX: Final = 5
 # Kafka 3.4 defines these record types with a schema that was never used, so it cannot read real ones.
@@ -66,9 +68,16 @@ class Parsed(NamedTuple):
     read_as: int
 
 
-def parse(value: bytes, release: str) -> Parsed:
-    """Decode a record as the given Kafka release, one of `releases()`, would. Raises UnreadableRecordError."""
+def parse(value: bytes, release: str | None) -> Parsed:
+    """Decode a record as the given Kafka release, one of `releases()`, would. Raises UnreadableRecordError.
+
+    Without a release, use DEFAULT_RELEASE if it knows the record's type and version, and otherwise the newest.
+    """
     key, version, position = frame_of(value)
+    if release is None:
+        release = release_named(DEFAULT_RELEASE)
+        if version > versions_by_key(release).get(key, -1):
+            release = max(releases(), key=minor_of)
     highest = versions_by_key(release).get(key)
     if highest is None:
         raise UnreadableRecordError(
@@ -101,7 +110,7 @@ def data_text(parsed: Parsed) -> str:
     return json_of(type(parsed.message), parsed.read_as)(parsed.message)
 
 
-def payload(offset: int, value: bytes, release: str) -> str:
+def payload(offset: int, value: bytes, release: str | None) -> str:
     """Return the text that kafka-dump-log prints after `payload: `, which is the record's JSON or an error."""
     try:
         parsed = parse(value, release)
@@ -128,7 +137,7 @@ class Payloads:
     the remaining bytes to the text before and after these ids.
     """
 
-    def __init__(self, release: str) -> None:
+    def __init__(self, release: str | None) -> None:
         self._release = release
         self._changes: dict[bytes, tuple[str, str]] = {}
 

@@ -9,6 +9,7 @@ from unittest import mock
 
 import pytest
 
+from pykraft.cli.main import main
 from pykraft.log.batch import encode_batch, iter_batches
 from pykraft.log_tools import record_runs
 from pykraft.log_tools.json_dump import JsonDump
@@ -16,7 +17,10 @@ from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.record_text import UnknownReleaseError, payload, release_named, type_name
 from pykraft.protocol.jsonconv import to_json
 from pykraft.protocol.record_frame import decode_record, encode_record
+from pykraft.protocol.records.clear_elr_record import ClearElrRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.register_broker_record import BrokerEndpoint
+from tests.log_tools.logs import Log, broker, objects, register
 from tests.log_tools.samples import (
     CONTROLLER_LOG,
     RELEASES,
@@ -39,6 +43,23 @@ FRAME_VERSION_2 = (
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_dump_equals_each_releases_recorded_output(release: str) -> None:
     assert "".join(dump_text(path, release) for path in recorded(release)) == recorded_text(release)
+
+
+def test_by_default_records_that_are_too_new_for_kafka_3_9_are_decoded_with_the_newest_schema(tmp_path, capsys):
+    log = Log(tmp_path)
+    old = log.elect(100) + 1
+    log.add(
+        (register(4, end_points=[BrokerEndpoint()]), 4), (broker(4, cordoned_log_dirs=[b"d" * 16]), 3), ClearElrRecord()
+    )
+
+    def lines(*options):
+        assert main(["log", "dump", str(tmp_path), *options]) == 0
+        return [line for line in capsys.readouterr().out.splitlines() if line.startswith("| offset")]
+
+    exact, newest = lines("--release", "3.9"), lines("--release", "4.4")
+    assert lines() == exact[:old] + newest[old:] != newest
+    assert {*exact[old:]}.isdisjoint(newest)
+    assert objects(capsys, "dump", tmp_path) == objects(capsys, "dump", tmp_path, "--release", "4.4")
 
 
 def one_by_one(path: Path, release: str, *, skip_record_metadata: bool = False) -> str:

@@ -20,9 +20,8 @@ from pykraft.log_tools.json_dump import JsonDump
 from pykraft.log_tools.kafka_dump import KafkaDump
 from pykraft.log_tools.locate import WHAT_TO_NAME, checkpoint_of
 from pykraft.log_tools.lookup import files_at, is_log_file
-from pykraft.log_tools.record_text import release_named
+from pykraft.log_tools.record_text import DEFAULT_RELEASE, release_named
 
-DEFAULT_RELEASE: Final = "3.9"
 CHUNK_CHARACTERS: Final = 1 << 15
 """The size of each write to stdout. Larger chunks are slower, since each would need fresh memory pages."""
 
@@ -43,9 +42,9 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument(
         "--release",
-        default=DEFAULT_RELEASE,
         metavar="RELEASE",
-        help="match kafka-dump-log of this Kafka release (default: %(default)s)",
+        help=f"match kafka-dump-log of this Kafka release exactly (default: {DEFAULT_RELEASE}, but newer records are"
+        " decoded too)",
     )
     alias(parser, "--release", "--kafka")
     parser.set_defaults(func=only_prints(run_dump))
@@ -53,7 +52,7 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
 
 def run_dump(options: argparse.Namespace) -> int:
     """Print the records of the given log files, and stop at the first corrupt file."""
-    release = release_named(options.release)
+    release = None if options.release is None else release_named(options.release)
     gaps: dict[Path, list[str]] = {}
     code = None
     with Bar("dump") as bar:
