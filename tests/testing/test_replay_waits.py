@@ -28,6 +28,7 @@ from pykraft.server.replay import timeouts
 from pykraft.testing import WaitTimeoutError, replay, simulated_brokers
 from pykraft.transport import BlockingConnection
 from tests.log_tools.following import WAIT_S
+from tests.log_tools.logs import Log, config, topic
 from tests.log_tools.samples import DATA
 
 pytestmark = pytest.mark.integration
@@ -145,6 +146,17 @@ def test_advancing_to_a_partition_that_the_topic_never_has_fails_and_releases_no
         assert r.read(lambda image: "orders" not in image.topics_by_name)
         r.advance(topic="orders", partition=7)
         assert r.read(lambda image: "orders" in image.topics_by_name)
+
+
+def test_advancing_to_a_topics_config_with_a_partition_that_the_topic_lacks_is_an_error(tmp_path):
+    log = Log(tmp_path)
+    log.add(*topic("orders", [1]))
+    changed = log.add(config(2, "orders", "retention.ms", "5"))
+    with replay(tmp_path) as r:
+        with pytest.raises(SubjectError, match="no partition 1"):
+            r.advance(topic="orders", partition=1, config="retention.ms")
+        r.advance(topic="orders", partition=0, config="retention.ms")
+        assert r.offset == changed
 
 
 def test_advancing_to_a_config_of_a_broker_that_is_not_in_the_log_stops_at_the_cluster_wide_config(tmp_path):
