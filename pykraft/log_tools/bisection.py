@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.compiled_json import base64_text
+from pykraft.log_tools.early.notes import note_early_records
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.keyframes import copied_image
 from pykraft.log_tools.reader import LoggedBatch, NotALogError, Progress, StoredLog, decoded
@@ -109,6 +110,8 @@ def candidates(
     if log.start_offset > 0:  # The cluster is known from the oldest snapshot on.
         oldest_offset, names = _oldest_snapshot(log)
         if first is None or first <= oldest_offset:
+            if first != oldest_offset:
+                note_early_records(log, "the search", oldest_offset)
             first = oldest_offset
             points.append(first)
     is_open, offset = False, log.start_offset - 1

@@ -18,6 +18,7 @@ from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, LeaderRecoveryState, PartitionRegistration, ResourceType
 from pykraft.log_tools.compiled_json import Cached
+from pykraft.log_tools.early.partial_image import UNKNOWN, UNKNOWN_ACL, UNKNOWN_TOKEN, is_partial, is_unknown
 from pykraft.log_tools.formatting import (
     BAD,
     TONES,
@@ -36,6 +37,8 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 RECOVERY_EPOCH_STEP: Final = 100_000
 """The amount that `log recover` adds to each partition's leader epoch. An election adds 1."""
+FIRST_SEEN: Final = "first-seen"
+"""The kind of a change whose previous state a trimmed log no longer shows. Such a change has no `old`."""
 
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):
@@ -111,7 +114,8 @@ def _outcome(before: PartitionRegistration, after: PartitionRegistration) -> str
 def is_recovery(before: PartitionRegistration, after: PartitionRegistration) -> bool:
     """Return whether a partition change was written by `log recover`, judging by the jump in its leader epoch."""
     is_one_record = after.partition_epoch == before.partition_epoch + 1
-    return is_one_record and after.leader_epoch >= before.leader_epoch + RECOVERY_EPOCH_STEP
+    replaces_unknown_epoch = is_partial(before) and not is_partial(after)
+    return (is_one_record or replaces_unknown_epoch) and after.leader_epoch >= before.leader_epoch + RECOVERY_EPOCH_STEP
 
 
 def is_unclean(before: PartitionRegistration, after: PartitionRegistration) -> bool:
@@ -125,10 +129,16 @@ def is_unclean(before: PartitionRegistration, after: PartitionRegistration) -> b
         return False
     if is_recovery(before, after):
         return False
+    is_recovering = after.leader_recovery_state == LeaderRecoveryState.RECOVERING
+    if UNKNOWN in before.elr and after.elr != before.elr:  # The leader may have come from the ELR.
+        return is_recovering and before.leader_recovery_state == LeaderRecoveryState.RECOVERED
+    if UNKNOWN in before.isr:  # The ISR of a recovering partition has one replica, so any other ISR lacks that one.
+        return is_recovering and after.isr != before.isr
     is_one_record = after.partition_epoch == before.partition_epoch + 1
-    return after.leader_recovery_state == LeaderRecoveryState.RECOVERING or (
-        is_one_record and not before.is_reassigning
-    )
+    may_end_reassignment = before.is_reassigning
+    if is_partial(before):  # The recovery state of a deleted topic can be unknown.
+        may_end_reassignment = _REASSIGNMENT(before) != _REASSIGNMENT(after)
+    return is_recovering or (is_one_record and not may_end_reassignment)
 
 
 def _brokers(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
@@ -173,7 +183,10 @@ def _migration(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
 def _features(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
     for name, before in delta.features.items():
         old, new = feature_text(name, before), feature_text(name, image.features.get(name))
-        yield Change("feature", f"{name}: {changed(old, new)}", old=old, new=new)
+        if before == UNKNOWN:
+            yield Change(FIRST_SEEN, f"{name}: {changed('?', new)}", new=new)
+        else:
+            yield Change("feature", f"{name}: {changed(old, new)}", old=old, new=new)
 
 
 def _topics(delta: MetadataDelta, image: MetadataImage, *, may_lack_partitions: bool = False) -> Iterator[Change]:
@@ -213,7 +226,10 @@ def partition_change(
             old[field], new[field] = was, now
     kind = _outcome(before, after)
     tone = BAD if kind == "unclean-election" else tone
-    return Change(kind, f"{topic}-{number}: {partition_text(before, after)}", tone, topic, number, None, None, old, new)
+    text = f"{topic}-{number}: {partition_text(before, after)}"
+    if is_partial(before) and any(map(is_unknown, old.values())):
+        return Change(FIRST_SEEN, text, tone, topic, number, new=new)
+    return Change(kind, text, tone, topic, number, None, None, old, new)
 
 
 def partition_text(before: PartitionRegistration, after: PartitionRegistration) -> str:
@@ -270,14 +286,17 @@ def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
 
 
 _PARTITION_FIELDS: Final = "leader", "isr", "replicas", "elr", "adding_replicas", "removing_replicas"
+_REASSIGNMENT: Final = attrgetter("adding_replicas", "removing_replicas")
 _SECONDS: Final = Cached[int](lambda time_s: clock(1000 * time_s, with_day=True))
 _MILLISECONDS: Final = [f".{number:03}" for number in range(1000)]
 _NAMES: Final = Cached(one_line)
 
 
 def _reassignment(before: PartitionRegistration, after: PartitionRegistration) -> str:
-    if after.is_reassigning:
-        return f"reassignment to {_ids(target_replicas(after))} started"
+    if {*after.adding_replicas, *after.removing_replicas} - {UNKNOWN}:
+        return f"reassignment to {'?' if UNKNOWN in after.removing_replicas else _ids(target_replicas(after))} started"
+    if UNKNOWN in before.replicas + before.removing_replicas:
+        return "reassignment ended"
     return f"reassignment {'completed' if {*after.replicas} == {*target_replicas(before)} else 'cancelled'}"
 
 
@@ -287,6 +306,8 @@ def target_replicas(state: PartitionRegistration) -> tuple[int, ...]:
 
 
 def _ids(found: int | tuple[int, ...]) -> str:
+    if is_unknown(found):
+        return "?"
     if isinstance(found, tuple):
         return " ".join(map(str, found)) or "none"
     return "none" if found == NO_LEADER else str(found)
@@ -306,12 +327,14 @@ def _configs(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
             old, new = before.get(name), after.get(name)
             if old == new:
                 continue
-            text = changed(old, new)
+            kind, text = "config", changed(old, new)
+            if is_unknown(old):
+                kind, text, old = FIRST_SEEN, changed("?", new), None
             if is_secret_config(resource.type, name):
                 text, old, new = "changed", None if old is None else HIDDEN, None if new is None else HIDDEN
             text = f"Config of {resource_text(resource)}, {name}: {text}"
             yield Change(
-                "config",
+                kind,
                 text,
                 topic=topic,
                 broker=broker_of(resource),
@@ -338,8 +361,11 @@ def _quotas(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
         for name in sorted(before.keys() | after.keys()):
             if before.get(name) != after.get(name):
                 old, new = before.get(name), after.get(name)
-                text = f"Quota of {entity_text(entity)}, {name}: {changed(quota_text(old), quota_text(new))}"
-                yield Change("quota", text, config=name, old=old, new=new)
+                kind, old_text = "quota", quota_text(old)
+                if is_unknown(old):
+                    kind, old_text, old = FIRST_SEEN, "?", None
+                text = f"Quota of {entity_text(entity)}, {name}: {changed(old_text, quota_text(new))}"
+                yield Change(kind, text, config=name, old=old, new=new)
 
 
 def _acls(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
@@ -347,7 +373,8 @@ def _acls(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
         after = image.acls.get(key)
         found = after or before
         assert found is not None
-        yield Change("acl", f"ACL {'removed' if after is None else 'added'}: {acl_text(found)}")
+        text = f"id {uuid_to_text(key)}" if found is UNKNOWN_ACL else acl_text(found)
+        yield Change("acl", f"ACL {'removed' if after is None else 'added'}: {text}")
 
 
 def _credentials(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
@@ -360,6 +387,8 @@ def _tokens(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
     for token, before in delta.delegation_tokens.items():
         after = image.delegation_tokens.get(token)
         what = "removed" if after is None else "created" if before is None else "changed"
+        if before is UNKNOWN_TOKEN and after is not None:
+            what = "created or changed"
         owner = after or before
         yield Change("delegation-token", f"Delegation token of {'' if owner is None else owner.owner} {what}")
 

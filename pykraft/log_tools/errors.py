@@ -5,9 +5,15 @@ from __future__ import annotations
 import logging
 from functools import lru_cache
 from pathlib import Path
+from typing import Final
 
 from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogError, MisplacedBatchError
 from pykraft.log_tools.origins import shown_text
+
+EARLY_REMEDY: Final = (
+    "`pykraft log history` lists the earlier changes, and `pykraft log diagnose` without --until reports their events"
+)
+"""The advice for a point that lies in a trimmed log's records, but before its oldest snapshot."""
 
 log = logging.getLogger(__name__)
 

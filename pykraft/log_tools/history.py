@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 import logging
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -13,11 +13,15 @@ from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.log.errors import LogError
-from pykraft.log_tools.changes import Change, changes, changes_of, partition_change
+from pykraft.log_tools.changes import FIRST_SEEN, Change, changes, changes_of, partition_change
+from pykraft.log_tools.early.notes import note_early_records
+from pykraft.log_tools.early.partial_image import UNKNOWN, PartialImage
+from pykraft.log_tools.early.stretches import stretches_before
 from pykraft.log_tools.formatting import BAD
-from pykraft.log_tools.playback import Batches, Playback, Step
-from pykraft.log_tools.points import Window
+from pykraft.log_tools.playback import Batches, Entry, Playback, Step
+from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.log_tools.seek import first_batch
 from pykraft.log_tools.text.excerpt import EarlyChange
 from pykraft.log_tools.text.source import early_changes
 
@@ -73,7 +77,8 @@ def history(
 ) -> Iterator[Change]:
     """Yield the metadata changes in `window` that match `selection`, oldest first.
 
-    If given, `batches` supplies the batches to replay. Raises SubjectError, LogError, OSError.
+    If given, `batches` supplies the batches to replay, and the records before the oldest snapshot are left out.
+    Raises SubjectError, LogError, OSError.
     """
     for entry in entries(source, selection, window, progress, batches=batches):
         yield from changes_of(entry)
@@ -132,35 +137,79 @@ def _entries(
     progress: Progress | None,
     batches: Batches | None,
 ) -> Iterator[Change | list[PartitionStep]]:
-    topic, partition, broker, _ = selection
+    topic, partition, _, _ = selection
     if partition is not None and topic is None:
         raise SubjectError(
             f"partition {partition!r} of which topic? Name the topic too, and the partition by its number"
         )
-    playback = Playback(source, window, progress, is_whole=False)
-    image = playback.image
-    if not image.is_blank and image.offset >= window.first and playback.time_ms >= window.first_ms:
-        log.warning("the history begins after offset %d: the log has only a snapshot of earlier changes", image.offset)
-    has_broker = broker is None or broker in image.brokers
-    found = image.topics_by_name.get(topic or "")
-    partitions = None if found is None else found.partitions
-    first, _, first_ms, _ = window
-    is_all = selection == Selection() and first == 0 and first_ms == Window().first_ms
-    for step in playback.entries(batches):
-        if isinstance(step, list):
-            chosen = step if is_all else _selected_steps(step, selection, first, first_ms)
-            if chosen:
-                yield chosen
-            continue
-        if topic is not None and (found := image.topics_by_name.get(topic)) is not None:
-            partitions = found.partitions if partitions is None or partition not in partitions else partitions
-        has_broker = has_broker or broker in step.delta.brokers
-        if step.time_ms >= window.first_ms and image.offset >= window.first:
-            for change in _selected(step, selection):
-                if change.offset >= window.first:
-                    change.timestamp_ms = step.time_ms
-                    yield change
-    _require_subjects(source, selection, image, partitions, has_broker=has_broker)
+    is_early_offset = batches is None and _ends_before_snapshots(source, window)
+    playback = Playback(source, Window() if is_early_offset else window, progress, is_whole=False)
+    image, selector = playback.image, _Selector(selection, window)
+    ends_early = is_early_offset
+    if image.offset >= window.first and playback.time_ms >= window.first_ms:
+        if source.start_offset > image.offset and not image.is_blank:
+            log.warning(
+                "the history begins after offset %d: the log has only a snapshot of earlier changes", image.offset
+            )
+        elif batches is not None or not source.has_records_up_to(image.offset):
+            note_early_records(source, "the output", image.offset)
+        elif _reaches_first_batch(source, window):
+            note_early_records(source, "the history", image.offset, use="are listed with ? for unknown values")
+            for stretch in stretches_before(source, image, progress):
+                yield from selector.select(stretch.entries(window, progress), stretch.image)
+            ends_early = is_early_offset or playback.time_ms > window.last_ms
+    yield from selector.select(() if ends_early else playback.entries(batches), image)
+    _require_subjects(source, selection, image, selector.partitions, has_broker=selector.has_broker)
+
+
+def _ends_before_snapshots(source: StoredLog, window: Window) -> bool:
+    """Return whether a window's last offset is among the records before the oldest snapshot of a trimmed log."""
+    points = source.starting_points()
+    oldest = points[-1].end.offset - 1 if points else -1
+    return 0 < source.start_offset <= window.last < oldest and source.has_records_up_to(oldest)
+
+
+def _reaches_first_batch(source: StoredLog, window: Window) -> bool:
+    first = None if window.last_ms == NEVER else first_batch(source.segments[0])
+    return first is None or first.max_timestamp_ms <= window.last_ms
+
+
+class _Selector:
+    """Filters replayed changes, and notes whether the selected broker and which `partitions` of the topic exist."""
+
+    def __init__(self, selection: Selection, window: Window) -> None:
+        self._selection, self._window = selection, window
+        self.has_broker = selection.broker is None
+        self.partitions: Collection[int] | None = None
+
+    def select(self, steps: Iterable[Entry], image: MetadataImage) -> Iterator[Change | list[PartitionStep]]:
+        """Yield the selected changes among `steps`, which are being applied to `image`."""
+        selection, (first, _, first_ms, _) = self._selection, self._window
+        is_all = selection == Selection() and first == 0 and first_ms == Window().first_ms
+        unseen_brokers = {*image.brokers} if isinstance(image, PartialImage) else set()
+        self._look_for_subjects(image, image.brokers)
+        for step in steps:
+            if isinstance(step, list):
+                chosen = step if is_all else _selected_steps(step, selection, first, first_ms)
+                if chosen:
+                    yield chosen
+                continue
+            self._look_for_subjects(image, step.delta.brokers)
+            if step.time_ms >= first_ms and image.offset >= first:
+                for change in _selected(step, selection):
+                    if change.broker in unseen_brokers and change.kind.startswith("broker-"):
+                        change.kind, change.old = FIRST_SEEN, None
+                    if change.offset >= first:
+                        change.timestamp_ms = step.time_ms
+                        yield change
+            unseen_brokers.difference_update(step.delta.brokers)
+
+    def _look_for_subjects(self, image: MetadataImage, brokers: Collection[int]) -> None:
+        topic, partition, broker, _ = self._selection
+        found = image.topics_by_name.get(topic or "")
+        if found is not None and partition not in (self.partitions or ()):
+            self.partitions = found.partitions
+        self.has_broker = self.has_broker or broker in brokers
 
 
 def _require_subjects(
@@ -222,8 +271,11 @@ def _selected(step: Step, selection: Selection) -> Iterator[Change]:
 
 
 def _concerns(broker: int, before: PartitionRegistration | None, after: PartitionRegistration) -> bool:
-    """Return whether a change gives a broker a role in a partition, or takes one away."""
-    return broker in after.replicas if before is None else _roles(broker, before) != _roles(broker, after)
+    """Return whether a change gives a broker a role in a partition, or takes one away, or may have done so."""
+    if before is None:
+        return broker in after.replicas
+    reveals_roles = before.leader == UNKNOWN != after.leader or (UNKNOWN in before.isr and UNKNOWN not in after.isr)
+    return _roles(broker, before) != _roles(broker, after) or (reveals_roles and broker in after.replicas)
 
 
 def _roles(broker: int, state: PartitionRegistration) -> tuple[bool, ...]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from copy import copy
 from typing import Final, NamedTuple, TypeAlias
 
@@ -19,7 +19,7 @@ from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage
 from pykraft.log.joined import Joined
-from pykraft.log_tools.playback import Entry, Playback, RecordPlayer, Step
+from pykraft.log_tools.playback import Entry, Playback, RecordPlayer, Step, Watch
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Progress, Replay, StoredLog
 from pykraft.raft.voter_set import VoterSet
@@ -33,8 +33,6 @@ KEYFRAMES_MIN: Final = 4
 
 Observer: TypeAlias = Callable[[int, Entry, MetadataImage], None]
 """A callback for each replayed change, with the number of its step, the change, and the image after it."""
-Watch: TypeAlias = Callable[[Iterable[LoggedBatch], MetadataImage], Iterable[LoggedBatch]]
-"""A wrapper around the batch iterator that sees every replayed batch, even one that changes nothing."""
 
 
 class Series(NamedTuple):

@@ -26,6 +26,8 @@ from pykraft.log.batch import Batch, ControlRecordType
 from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
 from pykraft.log.errors import CorruptLogError
 from pykraft.log.joined import Joined
+from pykraft.log_tools.early.notes import snapshot_point
+from pykraft.log_tools.errors import EARLY_REMEDY
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.reader import (
@@ -39,6 +41,7 @@ from pykraft.log_tools.reader import (
     warn_of_unused,
 )
 from pykraft.log_tools.record_bytes import CLEAR_ELR_KIND, KIND, TOPIC_KIND, new_partitions
+from pykraft.log_tools.seek import first_batch
 from pykraft.log_tools.text.coverage import Coverage
 from pykraft.log_tools.text.parser import UNKNOWN
 from pykraft.log_tools.text.source import coverage_of
@@ -53,6 +56,8 @@ PARTITION: Final = slice(3, 23)
 
 Batches: TypeAlias = Callable[[BatchLocation], Iterable[LoggedBatch]]
 """A function that yields a log's batches from a given position on, for example while the log still grows."""
+Watch: TypeAlias = Callable[[Iterable[LoggedBatch], MetadataImage], Iterable[LoggedBatch]]
+"""A wrapper around the batch iterator that sees every replayed batch, even one that changes nothing."""
 
 
 class Step(NamedTuple):
@@ -215,11 +220,25 @@ class Playback:
         """The time of the last record that was read."""
         return self._player.time_ms
 
+    def require_start(self) -> None:
+        """Raise NotALogError if the window ends before the snapshot at which the replay starts."""
+        if self.time_ms <= self._window.last_ms:
+            return
+        source = self._log
+        first = first_batch(source.segments[0]) if source.has_records_up_to(self.image.offset) else None
+        if first is None:
+            raise self._too_early(self.time_ms)
+        if first.max_timestamp_ms > self._window.last_ms:
+            raise self._too_early(first.max_timestamp_ms)
+        raise NotALogError(
+            f"{source.root} has the cluster's state only from {snapshot_point(source, self.image.offset)} on;"
+            f" {EARLY_REMEDY}"
+        )
+
     def entries(self, batches: Batches | None = None) -> Iterator[Entry]:
         """Replay the log and yield its changes, reading one batch at a time. Raises LogError, OSError."""
         replay, image, last = self._replay, self.image, self._window.last
-        if self.time_ms > self._window.last_ms:
-            raise self._too_early(self.time_ms)
+        self.require_start()
         if replay.place is not None and image.offset < last:
             read = batches or partial(self._window.batches, self._log, self._progress, joined=True)
             for logged in read(replay.place):

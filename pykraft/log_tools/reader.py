@@ -32,14 +32,14 @@ from pykraft.log.joined import Joined
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES
 from pykraft.log.recovery import not_torn_because
 from pykraft.log.segment import read_chunks
-from pykraft.log_tools.errors import ContradictionError, log, warn_once
+from pykraft.log_tools.errors import EARLY_REMEDY, ContradictionError, log, warn_once
 from pykraft.log_tools.errors import DamagedLogError as DamagedLogError
 from pykraft.log_tools.errors import NotALogError as NotALogError
 from pykraft.log_tools.errors import PointError as PointError
 from pykraft.log_tools.errors import RecordError as RecordError
 from pykraft.log_tools.locate import Checkpoint as Checkpoint
 from pykraft.log_tools.locate import base_offset, log_files
-from pykraft.log_tools.seek import first_batch, last_batch
+from pykraft.log_tools.seek import first_batch, last_batch, next_batch
 from pykraft.log_tools.text.source import coverage_of, files_as_read
 from pykraft.log_tools.tolerance import tolerant_batch_of
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, UnknownTypes, unknown_type
@@ -274,6 +274,15 @@ class StoredLog:
             " records that led there are missing"
         )
 
+    def has_records_up_to(self, snapshot_offset: int) -> bool:
+        """Return whether the segments have consecutive records that lead up to the snapshot with this last offset.
+
+        Segments that end before the snapshot do not count, since their records may never have been committed.
+        """
+        if not self.segments or self.start_offset > snapshot_offset or self.is_excerpt:
+            return False
+        return not any(self.gap_before(each) for each in self.checkpoints if each.end.offset == snapshot_offset + 1)
+
     def place_of(self, offset: int) -> BatchLocation:
         """Seek to the batch that holds `offset`, or to the nearest position in the log, and return that position.
 
@@ -281,6 +290,9 @@ class StoredLog:
         """
         path = next((each for each in reversed(self.segments) if base_offset(each) <= offset), self.segments[0])
         found = last_batch(path, offset)
+        if (base_offset(path) if found is None else found[1].next_offset) < offset:
+            # No CRC covers a base offset, so one can mislead the search.
+            found = next_batch(path, 0 if found is None else found[0], range(offset, offset + 1)) or found
         if found is None:
             return BatchLocation(path, 0, base_offset(path))
         position, header = found
@@ -441,6 +453,8 @@ class Replay:
                 remedy = f"it has only snapshots, so give one of the offsets {offsets}"
             elif points := log.starting_points():
                 remedy = f"its earliest point is offset {points[-1].end.offset - 1}"
+                if log.has_records_up_to(points[-1].end.offset - 1):
+                    remedy += f"; {EARLY_REMEDY}"
             raise NotALogError(
                 f"{log.root} begins at offset {log.start_offset} and has no checkpoint to begin with for {what}:"
                 f" {remedy}"

@@ -40,6 +40,14 @@ def first_batch(segment: Path) -> BatchHeader | None:
     return None if found is None else found[1]
 
 
+def next_batch(segment: Path, position: int, offsets: range) -> tuple[int, BatchHeader] | None:
+    """Return the position and header of the first intact batch from `position` on that begins within `offsets`."""
+    with file_bytes(segment) as data:
+        while (found := _first_batch(data, position, len(data))) and found[1].base_offset not in offsets:
+            position = found[0] + found[1].size
+    return found
+
+
 def _first_batch(data: Buffer, start: int, stop: int) -> tuple[int, BatchHeader] | None:
     """Return the first intact batch that begins in [start, stop)."""
     while (match := _HEADER_MARKS.search(data, start + _MAGIC_AT, stop + HEADER_SIZE)) is not None:

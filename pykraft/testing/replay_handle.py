@@ -24,6 +24,7 @@ from pykraft.journal.journal import Journal
 from pykraft.lab.ports import free_port
 from pykraft.log_tools import lookup
 from pykraft.log_tools.changes import Change
+from pykraft.log_tools.early.notes import note_fetched_start
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.reader import Point, StoredLog
@@ -357,6 +358,8 @@ def replay(
         copy = Path(directory, "copy")
         copy.mkdir()
         recorded = opened(log, copy, skip_unknown=skip_unknown)
+        if recorded.root == copy:
+            note_fetched_start(recorded)
         first = None if start is None else offset_of(recorded, start, "start")
         last = None if until is None else offset_of(recorded, until, "until")
         handle = Replay(

@@ -20,6 +20,8 @@ from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.diagnosis.quorum import QuorumView
 from pykraft.log_tools.diagnosis.report import completed, diagnosis_of
 from pykraft.log_tools.diagnosis.silences import Silences
+from pykraft.log_tools.diagnosis.tracking import Tracking
+from pykraft.log_tools.early.notes import early_records_note
 from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History, Series
 from pykraft.log_tools.playback import Entry, Step
@@ -70,6 +72,7 @@ class ClusterPage:
         self._reading = reading
         self._present = present
         self._size = 0
+        self._note: str | None = None
         self._log: StoredLog | None = None
 
     @property
@@ -114,7 +117,8 @@ class ClusterPage:
 
         @cache
         def tracker() -> HealthTracker:
-            health = HealthTracker(history.first_image, history.first_voters)
+            health = Tracking(Window()).begin(log, history.first_image, history.first_voters, progress)
+            self._note = early_records_note(log, "The timeline", history.first_image.offset)
             self._trackers = [(-1, health.copy())]
             return health
 
@@ -275,7 +279,7 @@ class ClusterPage:
             None if self._log is None else coverage_of(self._log.root),
             Window(last=max(step.offset, view.end.offset)),
         )
-        return diagnosis(completed(found, self._silences, coverage, window, is_chosen), address)
+        return diagnosis(completed(found, self._silences, coverage, window, is_chosen), address, self._note)
 
     def _content(
         self,

@@ -22,19 +22,23 @@ TEXT_MAX: Final = 500
 _LABELS: Final = {RISK: "Risk: ", PAST: "Over: "}
 
 
-def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
-    """Render a cluster's diagnosed problems, worst first, with links to partition and broker histories."""
+def diagnosis(found: Diagnosis, address: ClusterAddress, note: str | None = None) -> Element:
+    """Render a cluster's diagnosed problems, worst first, with links to partition and broker histories.
+
+    `note` says which part of the log the page leaves out.
+    """
+    remark = None if note is None else e("small", *with_code(f" {note}."))
     problems = found.of_level(PROBLEM)
     title = found.verdict
     if found.lacks:
         text = f" in an excerpt that lacks {found.lacks}. Not checked: {found.unchecked}."
-        head = e("p", e("b", title), text)
+        head = e("p", e("b", title), text, remark)
     elif problems:
-        head = e("p", e("b", title), *_summary(problems))
+        head = e("p", e("b", title), *_summary(problems), remark)
     else:
         scope = " with these topics" if address.topic else ""
         text = f"{title}{scope} at this moment. Not checked: {found.unchecked}."
-        head = e("p", text, title=f"Checked: {found.checked}.", class_="healthy")
+        head = e("p", text, remark, title=f"Checked: {found.checked}.", class_="healthy")
     if not (shown := found.summarized()):
         return head
     items = [

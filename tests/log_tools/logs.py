@@ -91,13 +91,32 @@ class Log:
 
     def compact(self):
         """Replace all records with a snapshot."""
-        image, end = pykraft.open_log(self.path).image(), OffsetAndEpoch(self.offset + 1, self.epoch)
+        image = pykraft.open_log(self.path).image()
         for path in [*self.path.iterdir()]:
             path.unlink()
+        self.snapshot(image)
+        self.roll()
+
+    def snapshot(self, image=None):
+        """Write a snapshot at the end of the log, and return its last offset."""
+        image, end = image or pykraft.open_log(self.path).image(), OffsetAndEpoch(self.offset + 1, self.epoch)
         writer = CheckpointWriter(self.path, end, last_contained_timestamp_ms=self.time_ms, timestamp_ms=self.time_ms)
         writer.append([encode_record(*each) for each in snapshot_records(image)])
         writer.finish()
-        self.start_offset = end.offset
+        return self.offset
+
+    def roll(self):
+        """Begin a new segment, and return its base offset."""
+        self.start_offset = self.offset + 1
+        return self.start_offset
+
+    def trimmed(self, target, start=1, snapshot=0):
+        """Copy the log without the segments that begin before `start`, and the snapshots before `snapshot`."""
+        target.mkdir()
+        for path in self.path.iterdir():
+            if int(path.name[:20]) >= (start if path.suffix == ".log" else snapshot + 1):
+                (target / path.name).write_bytes(path.read_bytes())
+        return target
 
     def _append(self, batches, records):
         with (self.path / f"{self.start_offset:020}.log").open("ab") as file:

@@ -14,6 +14,8 @@ from pykraft.client.live_log import LiveLog
 from pykraft.client.log_copy import LogCopy
 from pykraft.common.terminal import one_line
 from pykraft.log_tools.archives import private_directory
+from pykraft.log_tools.early.notes import note_fetched_start
+from pykraft.log_tools.reader import StoredLog
 
 
 def fetched(options: argparse.Namespace, directory: Path | None = None, *, has_history: bool = True) -> LiveLog:
@@ -33,4 +35,6 @@ def fetched(options: argparse.Namespace, directory: Path | None = None, *, has_h
     copy = live.copy
     if has_history:
         say(one_line(f"Fetched offsets {copy.start_offset} to {copy.end.offset - 1} from {live.leader}"))
+        if copy.start_offset:
+            note_fetched_start(StoredLog.at(directory))
     return live

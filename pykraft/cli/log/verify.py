@@ -8,6 +8,7 @@ from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.progress import Bar
 from pykraft.common.wording import counted
+from pykraft.log_tools.early.notes import note_early_records
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.text.source import require_binary
 from pykraft.log_tools.verify import Verifier
@@ -35,6 +36,7 @@ def run_verify(options: argparse.Namespace) -> int:
         for finding in verifier.findings():
             count += 1
             print(json_text(finding.to_json()) if options.json else finding.line)
+    note_early_records(log, "the search for contradictions", use="got all other checks")
     files = len(log.segments) + len(log.checkpoints)
     checked = counted(files, "file"), counted(verifier.batches, "batch", "batches"), counted(verifier.records, "record")
     say(f"{', '.join(checked)}: {counted(count, 'finding') if count else 'no findings'}")

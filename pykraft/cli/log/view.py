@@ -15,6 +15,7 @@ from pykraft.cli.log.live import fetched
 from pykraft.cli.progress import Bar
 from pykraft.cli.view import export_page, show_page, view_options
 from pykraft.client.live_log import LiveLog
+from pykraft.log_tools.early.notes import note_early_records
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.log_tools.reader import StoredLog
 from pykraft.ui.cluster_page import ClusterPage
@@ -42,6 +43,7 @@ def run_view(options: argparse.Namespace) -> int:
         live = fetched(options)
     log = opened(options, live.copy.directory if live else None)
     name = ",".join(options.bootstrap_controller) if live else str(options.log)
+    note_early_records(log, "the timeline")
     with tempfile.TemporaryDirectory(prefix="pykraft-view-") as directory:
         if options.anonymise:
             target = Path(directory) / log.root.name

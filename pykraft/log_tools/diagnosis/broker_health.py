@@ -39,6 +39,8 @@ class Stop(Enum):
 
     Kafka then records no controlled shutdown, only the fencing (BrokerHeartbeatManager).
     """
+    UNKNOWN = auto()
+    """A trimmed log no longer shows what the broker did before this fencing."""
 
 
 class Event(Enum):
@@ -116,12 +118,13 @@ class BrokerTracker:
         after: BrokerRegistration | None,
         mark: Mark,
         *,
-        has_led: bool,
+        has_led: bool | None,
         running: frozenset[int],
     ) -> tuple[Uuid, ...]:
         """Track a change of a broker's registration. Return the log directories that a new registration no longer has.
 
-        `running` are the brokers that are neither fenced nor in controlled shutdown after the change.
+        `running` are the brokers that are neither fenced nor in controlled shutdown after the change. `has_led` says
+        whether the broker led a partition until now, and is None if the log does not show that.
         """
         self._take_back_lag(key, mark)
         if after is None:
@@ -170,7 +173,7 @@ class BrokerTracker:
         if not before.fenced and not before.in_controlled_shutdown:
             self._count(key, Event.CRASH, mark)
             self._count_fencing(key, mark)
-        elif old.stop is not Stop.UNPLANNED:
+        elif old.stop in (Stop.CONTROLLED, Stop.UNCLEAR) or before.in_controlled_shutdown:
             if old.stop is Stop.UNCLEAR:
                 self._count(key, Event.UNCLEAR_STOP, old.since, FLAP_GAP_MS)
             if (recent := self._count(key, Event.RECENT_RESTART, mark, FLAP_GAP_MS)).times >= RESTARTS_MIN:
@@ -197,6 +200,10 @@ class BrokerTracker:
                     self.events[event_key] = wave.events[event_key]
             self.wave, self.mass_fencings = None, (*self.mass_fencings, wave.began)[-MASS_FENCINGS_KEPT:]
 
+    def undate(self, key: int) -> None:
+        """Note that a broker may have been in its state already before the record that seemed to begin it."""
+        self.health[key] = self.health[key]._replace(since=Mark(self.health[key].since.offset, 0))
+
     def is_in_mass_fencing(self, mark: Mark) -> bool:
         """Return whether a record was written while all brokers were being fenced."""
         return any(-SAME_OPERATION_MS <= mark.time_ms - each.time_ms <= TOGETHER_MS for each in self.mass_fencings)
@@ -216,16 +223,20 @@ class BrokerTracker:
                 del self.events[key, Event.LAG]
                 self.events.update({} if earlier is None else {(key, Event.LAG): earlier})
 
-    def _fence(self, key: int, health: BrokerHealth, mark: Mark, *, has_led: bool) -> BrokerHealth:
+    def _fence(self, key: int, health: BrokerHealth, mark: Mark, *, has_led: bool | None) -> BrokerHealth:
         if health.starts is not None:  # A new registration is fenced at first.
             return health
-        stop = Stop.CONTROLLED if health.shutdown else Stop.UNPLANNED if has_led else Stop.UNCLEAR
+        stop = (
+            Stop.CONTROLLED
+            if health.shutdown
+            else {True: Stop.UNPLANNED, False: Stop.UNCLEAR, None: Stop.UNKNOWN}[has_led]
+        )
         if stop is Stop.UNPLANNED:
             self._count_fencing(key, mark)
         return health._replace(stop=stop)
 
     def _unfence(self, key: int, health: BrokerHealth) -> BrokerHealth:
-        if health.starts is None and health.stop is Stop.UNCLEAR:
+        if health.starts is None and health.stop in (Stop.UNCLEAR, Stop.UNKNOWN):
             self._count_fencing(key, health.since)  # The same process is back, so it had lost its session.
         if health.starts is None:
             self._leave_wave(key)

@@ -40,7 +40,10 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
             yield _left_in_zookeeper_mode(broker).of(Subject(moment.undated, broker=broker.id))
         elif broker.fenced and broker.id not in together:
             explanation = Explanation("fenced-broker", "{has} been fenced since {when}", *_why_fenced(moment, broker))
-            yield explanation.of(Subject(health[broker.id].since, broker=broker.id))
+            since = health[broker.id].since
+            if health[broker.id].stop is Stop.UNKNOWN:  # Kafka 4.0 fences a fenced broker again.
+                since = since._replace(time_ms=0)
+            yield explanation.of(Subject(since, broker=broker.id))
         yield from _failed_directories(moment, broker, offline[broker.id])
         for event in Event:
             repeats = moment.health.brokers.events.get((broker.id, event))
@@ -74,9 +77,9 @@ def _fenced_together(moment: Moment) -> frozenset[int]:
     wave, health = moment.health.brokers.wave, moment.health.brokers.health
     if wave is None or wave.fenced != wave.brokers or len(wave.brokers) == 1:
         return frozenset()
-    if all(health[key].stop is Stop.UNCLEAR for key in wave.brokers):
+    if all(health[key].stop in (Stop.UNCLEAR, Stop.UNKNOWN) for key in wave.brokers):
         return frozenset()  # They may have been stopped cleanly.
-    lost = Stop.UNPLANNED, Stop.UNCLEAR
+    lost = Stop.UNPLANNED, Stop.UNCLEAR, Stop.UNKNOWN
     return frozenset(
         key for key in wave.brokers & moment.brokers if health[key].stop in lost and not health[key].starts
     )

@@ -8,13 +8,14 @@ from typing import NamedTuple, TypeVar
 
 from pykraft.controller.partition_change import active_brokers
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import BrokerRegistration, ResourceType
+from pykraft.image.model import BrokerRegistration, ResourceType, ZkMigrationState
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.broker_health import BrokerHealth, BrokerTracker
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
 from pykraft.log_tools.diagnosis.partition_health import PartitionTracker
 from pykraft.log_tools.diagnosis.problems import Mark, Subject
 from pykraft.log_tools.diagnosis.quorum_health import QuorumTracker
+from pykraft.log_tools.early.partial_image import UNKNOWN, UNKNOWN_INCARNATION, PartialImage
 from pykraft.log_tools.playback import Entry, Step
 from pykraft.raft.voter_set import VoterSet
 
@@ -33,12 +34,20 @@ class HealthTracker:
         self.partitions, self.brokers, self.quorum = PartitionTracker(static_min_isr), BrokerTracker(), QuorumTracker()
         self.migration_since = start = Mark(image.offset, 0)
         self._has_shared_address = any(shared_addresses(image))
-        if voters is not None:
-            self.quorum.voter_set, self.quorum.voters = voters, tuple(voters.ids)
+        self._set_voters(voters)
         for key, broker in image.brokers.items():
             shutdown = start if broker.in_controlled_shutdown else None
             self.brokers.health[key] = BrokerHealth(start, start, broker.directories, shutdown=shutdown)
         self.partitions.review(image.topics_by_id.values(), image, start)
+
+    def resume(self, partial: PartialImage, snapshot: MetadataImage, voters: VoterSet | None) -> None:
+        """Continue on a snapshot, after the records before it were tracked on the image `partial`."""
+        self._set_voters(voters)
+        self.partitions.resume(partial, snapshot)
+
+    def _set_voters(self, voters: VoterSet | None) -> None:
+        if voters is not None:
+            self.quorum.voter_set, self.quorum.voters = voters, tuple(voters.ids)
 
     def copy(self) -> HealthTracker:
         """Return an independent copy of this tracker."""
@@ -75,20 +84,40 @@ class HealthTracker:
             self.brokers.drop(key, mark)
 
     def _add_broker(self, key: int, before: BrokerRegistration | None, image: MetadataImage, mark: Mark) -> None:
-        after, has_led = image.brokers.get(key), False
+        after = image.brokers.get(key)
+        has_led: bool | None = False
+        lacks_past = before is not None and after is not None and _is_unexplained_registration(before, after)
+        if lacks_past:
+            before = None
         if (
             before is not None
             and after is not None
             and after.fenced
             and not (before.fenced or before.in_controlled_shutdown)
         ):
-            leaders = (state.leader for topic in image.topics_by_id.values() for state in topic.partitions.values())
-            has_led = self.partitions.led_until_ms.get(key) == mark.time_ms or key in leaders
+            has_led = self._has_led(key, image, mark)
         self._has_shared_address = any(shared_addresses(image))
         old = self.brokers.health.get(key)
         lost = self.brokers.add(key, before, after, mark, has_led=has_led, running=active_brokers(image))
         if lost and after and old:
             self.partitions.lose_directories(after, lost, lost == old.directories, image, mark)
+        if lacks_past:
+            self.brokers.undate(key)
+
+    def _has_led(self, key: int, image: MetadataImage, fenced: Mark) -> bool | None:
+        """Return whether a broker led a partition until it was fenced, or None if a trimmed log does not show that."""
+        led_until_ms = self.partitions.led_until_ms
+        leaders = (state.leader for topic in image.topics_by_id.values() for state in topic.partitions.values())
+        if led_until_ms.get(key) == fenced.time_ms or key in leaders:
+            return True
+        if led_until_ms.get(UNKNOWN) == fenced.time_ms:
+            may_name_same_leader = (
+                image.metadata_version.is_leader_epoch_bump_required_on_isr_shrink
+                or image.zk_migration_state is ZkMigrationState.MIGRATION
+            )
+            return None if may_name_same_leader else True
+        is_first_record = isinstance(image, PartialImage) and not self.brokers.health[key].since.time_ms
+        return None if is_first_record else False
 
     def _add_topics(self, step: Step, mark: Mark) -> None:
         image, partitions = step.image, self.partitions
@@ -134,6 +163,12 @@ class Moment(NamedTuple):
     def broker(self, key: int) -> Subject:
         """Return a broker as the subject of a finding that has no known start time."""
         return Subject(self.undated, broker=key)
+
+
+def _is_unexplained_registration(before: BrokerRegistration, after: BrokerRegistration) -> bool:
+    """Return whether a broker registers, and a trimmed log shows neither its earlier process nor that it stopped."""
+    has_stopped = before.epoch != UNKNOWN and (before.fenced or before.in_controlled_shutdown)
+    return before.incarnation_id == UNKNOWN_INCARNATION != after.incarnation_id and not has_stopped
 
 
 def _copied(tracker: T) -> T:

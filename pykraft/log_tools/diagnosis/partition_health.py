@@ -8,14 +8,15 @@ from typing import Final, NamedTuple
 
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
+from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, ResourceType, TopicImage
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log_tools.changes import is_recovery, is_unclean
-from pykraft.log_tools.diagnosis.min_isr import MinIsrSettings
+from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsrSettings
 from pykraft.log_tools.diagnosis.problems import Mark, Repeats, repeated
+from pykraft.log_tools.early.partial_image import UNKNOWN, PartialImage
 from pykraft.protocol.uuids import Uuid
 
-_UNKNOWN: Final = 2**31
+_NOT_CACHED: Final = 2**31
 
 
 class PartitionHealth(NamedTuple):
@@ -148,7 +149,7 @@ class PartitionTracker:
                             last_dropped, last_drop_ms = follower, time_ms
                             on_drop(follower, Mark(offset, time_ms))
                             break
-            if not is_plain or size < highest(topic.name, _UNKNOWN) or leader not in was:
+            if not is_plain or size < highest(topic.name, _NOT_CACHED) or leader not in was:
                 self.add(topic, number, before, after, image, Mark(offset, time_ms))
             elif size < len(after.replicas):
                 under_replicated.setdefault((topic.id, number), (offset, time_ms))
@@ -168,14 +169,16 @@ class PartitionTracker:
         key, leader = (topic.id, number), state.leader
         old = self._conditions.pop(key, _NONE)
         last_leader, departure, emptied = old[3:]
+        if before is not None and (before.leader, leader) == (UNKNOWN, NO_LEADER) and before.replicas != state.replicas:
+            before, mark = None, Mark(mark.offset, 0)  # A reassignment repeats that an offline partition has no leader.
         if before is not None and is_recovery(before, state):
             self._recovered[key] = mark.offset, state
         if before is not None and before.leader != leader:
             is_recovered_leader = key in self._recovered and self._follow_recovery(key, before.leader, leader, image)
             self.led_until_ms[before.leader] = mark.time_ms
             if before.leader != NO_LEADER:
-                last_leader = before.leader
-                departure = _departure(before, image)
+                last_leader = _last_leader(before, state)
+                departure = _departure(last_leader, before, image)
             if leader in _still_empty(emptied, image):
                 self.empty_leaders[key] = _loss(self.empty_leaders.get(key), topic, before, leader, mark)
             elif is_unclean(before, state) and not is_recovered_leader:
@@ -219,6 +222,29 @@ class PartitionTracker:
             for number, state in topic.partitions.items():
                 self.add(topic, number, state, state, image, mark)
 
+    def resume(self, partial: PartialImage, snapshot: MetadataImage) -> None:
+        """Take the states from the snapshot that a replay on a partial image has reached.
+
+        A condition loses its time if it seemed to begin while it depended on an unknown value.
+        """
+        min_isr_known_from: dict[str | None, int] = {
+            resource.name if resource.type == ResourceType.TOPIC else None: offset
+            for (resource, name), offset in partial.configs_known_from.items()
+            if name == MIN_ISR
+        }
+        self.min_isr.clear()
+        self.review(snapshot.topics_by_id.values(), snapshot, Mark(snapshot.offset, 0))
+        for key, since in self._under_replicated.items():
+            self._under_replicated[key] = _proven(Mark(*since), partial.replicas_known_from.get(key, -1))
+        topics = partial.topics_by_id | snapshot.topics_by_id
+        for key, old in self._conditions.items():
+            known_from, name = partial.replicas_known_from.get(key, -1), topics[key[0]].name
+            all_known_from = max(known_from, min_isr_known_from.get(name, -1), min_isr_known_from.get(None, -1))
+            self._conditions[key] = old._replace(
+                under_min_isr=old.under_min_isr and _proven(old.under_min_isr, all_known_from),
+                reassigning=old.reassigning and _proven(old.reassigning, known_from),
+            )
+
     def remove(self, topic: TopicImage) -> None:
         """Forget a deleted topic."""
         for number in topic.partitions:
@@ -244,8 +270,22 @@ class PartitionTracker:
                     self._conditions[key] = old._replace(emptied=tuple(emptied.items()))
 
 
-def _departure(before: PartitionRegistration, image: MetadataImage) -> Departure:
-    leader = image.brokers.get(before.leader)
+def _proven(since: Mark, known_from: int) -> Mark:
+    return since if since.offset > known_from else Mark(known_from, 0)
+
+
+def _last_leader(before: PartitionRegistration, after: PartitionRegistration) -> int:
+    """Return the leader before a change. If no record has named it, the partition's other fields may show it."""
+    if before.leader != UNKNOWN:
+        return before.leader
+    candidates = (each[0] for each in (before.isr, before.replicas, after.last_known_elr) if len(each) == 1)
+    return max(candidates, default=UNKNOWN)
+
+
+def _departure(leader_id: int, before: PartitionRegistration, image: MetadataImage) -> Departure:
+    if leader_id == UNKNOWN and any(each.in_controlled_shutdown and not each.fenced for each in image.brokers.values()):
+        return Departure.PLANNED_SHUTDOWN  # Nothing proves a fault.
+    leader = image.brokers.get(leader_id)
     if leader is None or not leader.in_controlled_shutdown:
         return Departure.FAILURE
     brokers = (image.brokers[key] for key in before.replicas if key in image.brokers)
@@ -260,4 +300,6 @@ def _still_empty(emptied: tuple[tuple[int, Uuid], ...], image: MetadataImage) ->
 
 def _loss(earlier: Loss | None, topic: TopicImage, before: PartitionRegistration, leader: int, mark: Mark) -> Loss:
     in_sync = before.isr or before.elr or before.last_known_elr
+    if UNKNOWN in in_sync:
+        in_sync = ()
     return Loss(topic.name, repeated(None if earlier is None else earlier.elections, mark), leader, in_sync)

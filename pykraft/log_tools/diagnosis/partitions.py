@@ -14,6 +14,7 @@ from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
 from pykraft.log_tools.diagnosis.partition_health import Departure, PartitionHealth
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS, allows_unclean_elections
+from pykraft.log_tools.early.partial_image import UNKNOWN
 from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, duration
 
 _UNCLEAN_ELECTION: Final = "`kafka-leader-election --election-type unclean`"
@@ -155,7 +156,9 @@ class _Builder:
 
     def _examine_offline(self, health: PartitionHealth, since: Mark) -> None:
         state, brokers = health.state, self._moment.health.brokers.health
-        last = sorted({*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER})
+        last = sorted(
+            {*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER, UNKNOWN}
+        )
         blocked = tuple(
             _Replica(key, *(_EMPTIED if key in health.emptied else self._obstacle(key, state) or _CANNOT_LEAD))
             for key in last
@@ -330,5 +333,6 @@ def _past_outage(leader: int, times: int, span: str, departure: Departure) -> Ex
         cause = f"broker {leader} was shut down as the leader, while another replica was running but not in sync"
         repair = "In a rolling restart, wait until every ISR is full before you stop the next broker."
         return Explanation("past-outage", predicate, cause, repair)
-    cause = f"broker {leader} was the leader, and no other replica in sync could take over"
+    lost = "the leader failed" if leader == UNKNOWN else f"broker {leader} was the leader"
+    cause = f"{lost}, and no other replica in sync could take over"
     return Explanation("past-outage", predicate, cause, "Keep at least two replicas in sync.")

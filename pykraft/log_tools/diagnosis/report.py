@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from pykraft.common.wording import counted
@@ -16,8 +16,10 @@ from pykraft.log_tools.diagnosis.proven import proven_outages, proven_problems
 from pykraft.log_tools.diagnosis.quorum import QuorumView, known_voters, quorum_problems
 from pykraft.log_tools.diagnosis.risks import broker_risks, cluster_risks, open_transaction, topic_risks
 from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
+from pykraft.log_tools.diagnosis.tracking import Tracking
+from pykraft.log_tools.early.notes import note_early_records
 from pykraft.log_tools.history import unknown_topic
-from pykraft.log_tools.playback import Entry, Playback
+from pykraft.log_tools.playback import Playback
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.log_tools.text.coverage import Coverage
@@ -96,10 +98,16 @@ def diagnose(
     view = QuorumView.beside(log)._replace(described=described) if is_at_end else QuorumView()
     playback = Playback(log, window, progress, is_whole=True)
     silences, coverage = Silences(), coverage_of(log.root)
+    playback.require_start()
+    note_early_records(
+        log, "the diagnosis", playback.image.offset, use="were searched too, but may not prove every event"
+    )
+    tracking = Tracking(window, static_min_isr)
+    health = tracking.begin(log, playback.image, playback.voters, progress, silences.watched)
     entries = playback.entries(
         lambda start: silences.watched(window.batches(log, progress, start, joined=True), playback.image)
     )
-    health = _followed(playback, entries, window, static_min_isr)
+    tracking.follow(health, entries, playback.image)
     image, offset, risks = playback.image, playback.image.offset, []
     if image.transaction_start_offset is not None:
         risks.append(open_transaction(image.transaction_start_offset, image.transaction_name))
@@ -173,27 +181,6 @@ def _if_idle(explanation: Explanation) -> Explanation:
         repair="Diagnose the unfiltered log to confirm this and to get the repair.",
         assumed="; ".join(filter(None, (explanation.assumed, GAPS_ARE_IDLE))),
     )
-
-
-def _followed(playback: Playback, entries: Iterable[Entry], window: Window, static_min_isr: int) -> HealthTracker:
-    image = playback.image
-    health, is_inside = HealthTracker(image, playback.voters, static_min_isr), False
-    for entry in entries:
-        if not is_inside:
-            marks = [each[:2] for each in entry] if isinstance(entry, list) else [(image.offset, entry.time_ms)]
-            first = next(
-                (at for at, each in enumerate(marks) if each[0] >= window.first and each[1] >= window.first_ms), None
-            )
-            if first is not None:
-                if isinstance(entry, list):
-                    health.add(entry[:first], image)
-                    del entry[:first]
-                health.forget_events()
-                is_inside = True
-        health.add(entry, image)
-    if not is_inside:
-        health.forget_events()
-    return health
 
 
 def diagnosis_of(

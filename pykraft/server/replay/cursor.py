@@ -12,6 +12,7 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.log.batch import Batch, read_header
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, RUN_BATCHES_MAX, run_length
 from pykraft.log_tools.changes import Change
+from pykraft.log_tools.early.notes import note_early_records
 from pykraft.log_tools.errors import NotALogError, PointError
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.points import Window
@@ -54,6 +55,8 @@ class Cursor:
             snapshot = points[-1] if points and (recorded.start_offset or not recorded.segments) else None
         if snapshot is None and recorded.start_offset:
             recorded.image(start)  # Raises an error that names the earliest point.
+        if start is None and snapshot is not None:
+            note_early_records(recorded, "the replay")
         content = () if snapshot is None else map(addresses.mapped, recorded.snapshot_batches(snapshot.path))
         self.log = ServedLog(directory, snapshot and snapshot.end, content)
         self._replay = Replay.starting(StoredLog.at(directory))
