@@ -9,17 +9,19 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import redirect_stderr
+from operator import attrgetter
 from pathlib import Path
+from statistics import median
 from typing import Final, NamedTuple
 
 from pykraft import open_log
 from pykraft.lab import jars, tools
 from pykraft.lab.errors import LabError
 from tools.benchmarks.compare import CACHE, Figure, progress
-from tools.benchmarks.log_week import cached_week, write_idle_week
+from tools.benchmarks.log_week import cached_week, write_idle_week, write_trimmed
 
 RATIOS_MAX: Final = {
     "dump": 1 / 3,
@@ -44,6 +46,8 @@ IDLE_REPLAY_RATIO_MAX: Final = 3.0
 
 Both are timed in the same process.
 """
+TRIMMED_RATIO_MAX: Final = 1.5
+"""The factor by which time and memory may grow when nearly all records precede the log's only snapshot."""
 SNAPSHOT_RUNS: Final = 3
 
 
@@ -63,7 +67,7 @@ def week_options(options: argparse.ArgumentParser) -> None:
         "--snapshots",
         action=argparse.BooleanOptionalAction,
         default=True,
-        help="also measure image with hourly snapshots, which take 370 MB a week (yes)",
+        help="also measure a trimmed log, and image with hourly snapshots, which take 370 MB a week (yes)",
     )
     option("--cache", type=Path, default=CACHE, metavar="DIR", help="where generated weeks are kept (%(default)s)")
     option("--cpu", action="store_true", help="compare processor time on the week, for a busy machine")
@@ -122,6 +126,22 @@ def _idle_replay(weeks: float, clock: Callable[[], float]) -> tuple[float, float
         return opened - begun, advanced - opened, clock() - closed
 
 
+def _trimmed_ratios(
+    args: argparse.Namespace, seconds: Callable[[Cost], float]
+) -> Iterator[tuple[str, tuple[float, float, str]]]:
+    """Yield (name, (ratio, goal, detail)) for the time and the memory of `history` and `diagnose` on a trimmed week."""
+    week = sample_log(args.cache, args.weeks)
+    with tempfile.TemporaryDirectory(dir=args.cache) as directory:
+        with ProcessPoolExecutor(1) as pool:
+            pool.submit(write_trimmed, sample_log(args.cache, args.weeks, snapshots=True), Path(directory)).result()
+        for command in ("history", "diagnose"):
+            pairs = [(run_command(command, Path(directory)), run_command(command, week)) for _ in range(args.runs)]
+            for name, unit, measure in (("time", "s", seconds), ("memory", "MB", attrgetter("memory_mb"))):
+                trimmed, whole = (median(map(measure, costs)) for costs in zip(*pairs, strict=True))
+                detail = f"{trimmed:.1f} {unit} / {whole:.1f} {unit}"
+                yield f"{command}, {name} when trimmed / whole", (trimmed / whole, TRIMMED_RATIO_MAX, detail)
+
+
 def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str], bool]:
     """Measure the `log` commands on a generated one-week log.
 
@@ -159,6 +179,7 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
         )
         detail = f"{both:.2f} s / {alone:.2f} s"
         ratios["image with snapshots / of the newest snapshot"] = both / alone, SNAPSHOT_RATIO_MAX, detail
+        ratios.update(_trimmed_ratios(args, seconds))
     if args.only != "kafka":
         with ProcessPoolExecutor(1) as pool:
             clock = time.process_time if args.cpu else time.monotonic

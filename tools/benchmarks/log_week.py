@@ -7,6 +7,7 @@ ISR. Broker shutdowns and preferred leader elections produce batches of many Par
 from __future__ import annotations
 
 import os
+import shutil
 import tempfile
 from collections import defaultdict
 from pathlib import Path
@@ -20,6 +21,7 @@ from pykraft.log.batch import BATCH_RECORDS_MAX, encode_batch
 from pykraft.log.checkpoint import CheckpointWriter
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.log.segment import segment_name
 from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
@@ -65,6 +67,19 @@ def write_week(data: Path, weeks: float = 1.0, *, snapshots: bool = False, clust
             writer.idle_until(TIMESTAMP_MS + int(WEEK_MS * weeks * (number + 0.5) / restarts))
             writer.restart(number % cluster.brokers)
         writer.idle_until(TIMESTAMP_MS + int(WEEK_MS * weeks))
+
+
+def write_trimmed(data: Path, target: Path) -> None:
+    """Copy a log with snapshots to the directory `target`, as Kafka's retention leaves it at worst.
+
+    Only the newest snapshot stays, and only the records before the oldest one are gone.
+    """
+    log = StoredLog.at(data)
+    start = log.place_of(log.starting_points()[-1].end.offset)
+    shutil.copy(log.checkpoints[-1].path, target)
+    with start.path.open("rb") as source, (target / segment_name(start.offset)).open("xb") as segment:
+        source.seek(start.position)
+        shutil.copyfileobj(source, segment)
 
 
 def write_idle_week(data: Path, weeks: float) -> None:
