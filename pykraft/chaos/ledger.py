@@ -142,9 +142,10 @@ class Ledger:
         for writes in self.writes.values():
             topics[writes.topic].append(writes)
         rebalances_s = [handover.time_s for handover in self.handovers if handover.occasion is Occasion.REBALANCE]
+        restarts_s = [restart.time_s for restart in self.restarts]
         for topic, partitions in topics.items():
             may_reprocess = bool(self.consumers.reread - {topic})
-            yield from TopicWrites(partitions, len(self.restarts), rebalances_s, may_reprocess=may_reprocess).evidence()
+            yield from TopicWrites(partitions, restarts_s, rebalances_s, may_reprocess=may_reprocess).evidence()
 
     def unused(self) -> Iterator[Doubt]:
         """Yield a `Doubt` for checks that do not apply if the application used no producer, commit or transaction."""

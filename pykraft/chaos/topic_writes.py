@@ -48,7 +48,7 @@ class _Place(NamedTuple):
 class TopicWrites:
     """Compares the records that were sent to one topic with the records that its partitions hold.
 
-    `restarts` is the number of application restarts, and `rebalances_s` has the times of rebalances. `may_reprocess`
+    `restarts_s` has the times of application restarts, and `rebalances_s` those of rebalances. `may_reprocess`
     means that records of another topic were redelivered to a consumer. In that case the application may legitimately
     repeat its output after a rebalance, as well as after a restart.
     """
@@ -56,13 +56,13 @@ class TopicWrites:
     def __init__(
         self,
         partitions: Sequence[PartitionWrites],
-        restarts: int = 0,
+        restarts_s: Sequence[float] = (),
         rebalances_s: Sequence[float] = (),
         *,
         may_reprocess: bool = False,
     ):
         self._partitions = partitions
-        self._restarts = restarts
+        self._restarts_s = restarts_s
         self._rebalances_s = rebalances_s if may_reprocess else ()
         counted = ((writes, each) for writes in partitions for each in writes.attempts if writes.counts(each))
         self._attempts = sorted(counted, key=lambda each: each[1].arrived_s)
@@ -175,18 +175,22 @@ class TopicWrites:
         return self._success_s.get((send.writes, send.attempt.incarnation), 0) > send.attempt.ended_s
 
     def _had_time_to_retry(self, send: Send) -> bool:
-        return send.attempt.incarnation == self._restarts or self._has_later_success(send)
+        return send.attempt.incarnation == len(self._restarts_s) or self._has_later_success(send)
 
     def _may_have_ended_in_backoff(self, send: Send) -> bool:
         """Return whether a restart may have ended a producer before its retry, while another instance went on writing.
 
         Producers without idempotence share one id, and can send later records before a retry. So a write
-        during the backoff does not show that such a producer has given up.
+        during the backoff shows that such a producer has given up only if the restart came a whole backoff later.
         """
         failed = send.attempt
-        has_written_again = failed.is_idempotent and self._last_write_s[failed.sequence.producer_id] > failed.ended_s
-        others_went_on_s = self._success_s.get((send.writes, failed.incarnation), 0) - failed.ended_s
-        return failed.incarnation < self._restarts and not has_written_again and others_went_on_s < BACKOFF_S_MAX
+        if failed.incarnation == len(self._restarts_s):
+            return False
+        success_s = self._success_s.get((send.writes, failed.incarnation), 0)
+        is_restart_late = self._restarts_s[failed.incarnation] - success_s >= BACKOFF_S_MAX
+        has_written_again = self._last_write_s[failed.sequence.producer_id] > failed.ended_s
+        has_given_up = has_written_again and (failed.is_idempotent or is_restart_late)
+        return not has_given_up and success_s - failed.ended_s < BACKOFF_S_MAX
 
     def _abandoned(self, sends: list[Send], *, is_stored: bool) -> Iterator[Evidence | Doubt]:
         first, last = sends[0].attempt, sends[-1].attempt

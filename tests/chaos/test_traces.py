@@ -175,6 +175,21 @@ def test_a_producer_without_idempotence_is_not_blamed_if_a_kill_may_have_cut_its
     assert [check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned"] == [result]
 
 
+@pytest.mark.parametrize(
+    ("failed", "following", "result"),
+    [(None, None, "failed"), ((2, 0), (1, 0), "not_checked")],
+    ids=["without idempotence", "another instance"],
+)
+def test_a_record_given_up_long_before_a_restart_is_reported_if_its_producer_went_on(s, failed, following, result):
+    s.recorder.on_restart()
+    s.write(7, error="NOT_ENOUGH_REPLICAS", sequence=failed)
+    s.write(8, sequence=following)
+    s.now_s += 7
+    s.recorder.on_restart()
+    s.write(*all_but(7, 8))
+    assert [check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned"] == [result]
+
+
 @pytest.mark.parametrize("has_heartbeats", [False, True])
 def test_the_abandoned_write_check_excuses_a_pause_if_output_is_complete_and_nothing_else_is_sent(s, has_heartbeats):
     if has_heartbeats:
