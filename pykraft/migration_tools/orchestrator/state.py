@@ -51,54 +51,62 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one poll of the cluster, from which `next_step` decides.
 
     If another process holds the lock, only `nodes` and `lock_owner` are set.
-
-    - `status` is None while the quorum has no leader or rejects pykraft (`is_rejected`); `no_leader` says why.
-    - `zookeeper` is None once the migration is finalized.
-    - `under_replicated` maps partitions to their replicas outside the ISR, plus NO_LEADER if they are offline.
-      `isr_leaders` are their leaders.
-    - `without_spare` are the partitions that cannot lose a replica. `needed_brokers` are the brokers without which a
-      partition falls below its minimum ISR.
-    - `displaced` are the partitions whose leadership the last restarted broker has not regained yet.
-    - `behind` are the brokers that do not yet follow the ZooKeeper-mode controller after a rollback.
-    - `missing` names what ZooKeeper lacks during dual write. `missing_values` shows the first of these as ZooKeeper and
-      the log have them, and `znode_repairs` says which znodes have to be repaired by hand.
-    - `hazards` are the findings about changes that Kafka's nodes get wrong. A blocker among them prevents only the
-      start of a broker in KRaft mode, and the end of that stage.
-    - `unchecked_brokers` must restart once more in migration mode before KRaft mode, to discard their metadata logs.
-    - `blockers` prevent every change, and `warnings` do not.
-    - `reversible_until` is the earliest time for finalizing, as text, and `reversible_s` the time left.
-    - `without_backup` are the brokers whose ZooKeeper-mode settings are not known.
-    - `closed_addresses` are the addresses of running controllers that do not listen.
-    - `is_log_unread` means that a rollback has yet to compare the log with ZooKeeper, and cannot read the log.
-    - `accepts` tells whether the plan accepts an id. Accepted partitions and writes are left out above.
     """
 
     nodes: Sequence[NodeState]
     lock_owner: str | None = None
+    """The other process that holds the migration's lock, if any."""
     status: StatusFacts | None = None
+    """The quorum's state; None while the quorum has no leader or rejects pykraft."""
     no_leader: str = ""
+    """The reason why `status` is None."""
     is_rejected: bool = False
+    """Whether a controller responds, but rejects pykraft."""
     zookeeper: ZooKeeperFacts | None = None
+    """ZooKeeper's state; None once the migration is finalized."""
     under_replicated: Mapping[str, Collection[int]] = {}
+    """For each partition, its replicas outside the ISR, plus NO_LEADER if it is offline."""
     without_spare: Sequence[Partition] = ()
+    """The partitions that cannot lose a replica."""
     displaced: Sequence[Partition] = ()
+    """The partitions whose leadership the last restarted broker has not regained yet."""
     behind: Sequence[int] = ()
+    """The brokers that do not yet follow the ZooKeeper-mode controller after a rollback."""
     missing: Sequence[str] = ()
+    """The subjects of the writes that ZooKeeper lacks during dual write."""
     blockers: Sequence[str] = ()
+    """The findings that prevent every change."""
     warnings: Sequence[str] = ()
+    """The findings that prevent no change."""
     reversible_until: str | None = None
+    """The earliest time for finalizing, as text; None once that time has come."""
     reversible_s: float = 0.0
+    """The time left until `reversible_until`."""
     without_backup: Sequence[int] = ()
+    """The brokers whose ZooKeeper-mode settings are not known."""
     isr_leaders: Collection[int] = ()
+    """The leaders of the under-replicated partitions."""
     needed_brokers: Collection[int] = ()
+    """The brokers without which a partition falls below its minimum ISR."""
     missing_values: Sequence[str] = ()
+    """The first of the `missing` values, as ZooKeeper and the log have them."""
     znode_repairs: Sequence[str] = ()
+    """The instructions for the znodes that have to be repaired by hand."""
     hazards: Sequence[Finding] = ()
+    """The findings about changes that Kafka's nodes get wrong.
+
+    A blocker among them prevents only the start of a broker in KRaft mode, and the end of that stage.
+    """
     unchecked_brokers: Collection[int] = ()
+    """The brokers that must restart once more in migration mode before KRaft mode, to discard their metadata logs."""
     closed_addresses: Sequence[str] = ()
+    """The addresses of running controllers that do not listen."""
     is_log_unread: bool = False
+    """Whether a rollback has yet to compare the log with ZooKeeper, and cannot read the log."""
     following: Following = msgspec.field(default_factory=Following)
+    """The result of checking whether the brokers follow the active controller."""
     accepts: Callable[[str], bool] = lambda _: False
+    """Tells whether the plan accepts an id. The other fields leave out accepted partitions and writes."""
 
     @property
     def no_leader_reason(self) -> Reason:

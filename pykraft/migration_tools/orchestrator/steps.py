@@ -50,28 +50,28 @@ class Phase(NamedTuple):
     done: tuple[StageName, ...] = ()
 
 
-FORWARD: Final = (
-    Phase("quorum", Kind.CONTROLLER, Mode.MIGRATION, (StageName.QUORUM, StageName.CONTROLLERS)),
-    Phase(
-        "dual-write",
-        Kind.BROKER,
-        Mode.MIGRATION,
-        (StageName.BROKERS, StageName.REASSIGNMENTS, StageName.COPY, StageName.DUAL_WRITE),
-    ),
-    Phase("kraft-brokers", Kind.BROKER, Mode.KRAFT, (StageName.KRAFT_BROKERS,)),
-    Phase("finalized", Kind.CONTROLLER, Mode.KRAFT, (StageName.FINALIZED,)),
+START_QUORUM: Final = Phase("quorum", Kind.CONTROLLER, Mode.MIGRATION, (StageName.QUORUM, StageName.CONTROLLERS))
+BEGIN_DUAL_WRITE: Final = Phase(
+    "dual-write",
+    Kind.BROKER,
+    Mode.MIGRATION,
+    (StageName.BROKERS, StageName.REASSIGNMENTS, StageName.COPY, StageName.DUAL_WRITE),
 )
-ROLLBACK: Final = (
-    Phase("controllers in migration mode", Kind.CONTROLLER, Mode.MIGRATION),
-    Phase("brokers in migration mode", Kind.BROKER, Mode.MIGRATION),
-    Phase("controllers stopped", Kind.CONTROLLER, Mode.ZOOKEEPER),
-    Phase("brokers in ZooKeeper mode", Kind.BROKER, Mode.ZOOKEEPER),
-)
-DISCARD_LOG: Final = Phase(FORWARD[2].name, Kind.BROKER, Mode.MIGRATION)
+BROKERS_TO_KRAFT: Final = Phase("kraft-brokers", Kind.BROKER, Mode.KRAFT, (StageName.KRAFT_BROKERS,))
+FINALIZE: Final = Phase("finalized", Kind.CONTROLLER, Mode.KRAFT, (StageName.FINALIZED,))
+FORWARD: Final = START_QUORUM, BEGIN_DUAL_WRITE, BROKERS_TO_KRAFT, FINALIZE
+
+CONTROLLERS_TO_MIGRATION: Final = Phase("controllers in migration mode", Kind.CONTROLLER, Mode.MIGRATION)
+BROKERS_TO_MIGRATION: Final = Phase("brokers in migration mode", Kind.BROKER, Mode.MIGRATION)
+STOP_QUORUM: Final = Phase("controllers stopped", Kind.CONTROLLER, Mode.ZOOKEEPER)
+BROKERS_TO_ZOOKEEPER: Final = Phase("brokers in ZooKeeper mode", Kind.BROKER, Mode.ZOOKEEPER)
+ROLLBACK: Final = CONTROLLERS_TO_MIGRATION, BROKERS_TO_MIGRATION, STOP_QUORUM, BROKERS_TO_ZOOKEEPER
+
+DISCARD_LOG: Final = Phase(BROKERS_TO_KRAFT.name, Kind.BROKER, Mode.MIGRATION)
 """The further restart of an unchecked broker, directly before its restart in KRaft mode. See `unchecked_brokers`."""
 
 STAGES: Final = tuple(phase.name for phase in FORWARD)
-LAST_REVERSIBLE, FINALIZED = STAGES[-2:]
+LAST_REVERSIBLE, FINALIZED = BROKERS_TO_KRAFT.name, FINALIZE.name
 ROLLBACK_GOAL: Final = "back"
 GOALS: Final = {ROLLBACK_GOAL: ROLLBACK} | {name: FORWARD[: at + 1] for at, name in enumerate(STAGES)}
 """Maps each goal (a migration stage, or the rollback) to the phases that reach it.
@@ -166,7 +166,7 @@ def changes_ahead(
     for phase in phases:
         for node in list(now.values()):
             if node.kind is phase.kind and (node.mode > phase.mode if phases is ROLLBACK else node.mode < phase.mode):
-                if phase is FORWARD[2] and node.node_id in unchecked:
+                if phase is BROKERS_TO_KRAFT and node.node_id in unchecked:
                     yield DISCARD_LOG, node
                 yield phase, node
                 now[node.node_id] = msgspec.structs.replace(node, mode=phase.mode)
@@ -185,7 +185,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     """Return the warnings about the remaining restarts, such as that a small quorum will lose its majority."""
     found, count = list(state.warnings), len(state.controllers)
     if count <= SMALL_QUORUM_MAX and any(
-        phase in (FORWARD[-1], ROLLBACK[0]) or (phase is FORWARD[0] and not is_down(state, node))
+        phase in (FINALIZE, CONTROLLERS_TO_MIGRATION) or (phase is START_QUORUM and not is_down(state, node))
         for phase, node in changes_left(state, phases)
     ):
         found.append(
@@ -195,7 +195,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     step = next_step(state, phases)
     found += _hazard_warnings(state, step)
     stops_a_node = step.action is Action.CHANGE and step.node is not None and step.node.runs
-    if stops_a_node or (step.action is Action.DONE and FORWARD[1] in phases):
+    if stops_a_node or (step.action is Action.DONE and BEGIN_DUAL_WRITE in phases):
         found += unchecked_warnings(state, step.node)
     has_kraft_broker = any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in state.nodes)
     if stops_a_node and step.node is not None and step.phase == LAST_REVERSIBLE and not has_kraft_broker:
@@ -240,15 +240,16 @@ def _for_other_nodes(state: ClusterState, phases: Sequence[Phase]) -> Step | Non
         is_failed = any(node.is_starting and not node.runs for node in state.nodes)
         refusals = () if is_failed else tuple(membership.rollback_refusals(state))
     else:
-        refusals = tuple(membership.forward_refusals(state, finalizes=phases[-1] is FORWARD[-1]))
+        refusals = tuple(membership.forward_refusals(state, finalizes=phases[-1] is FINALIZE))
     if refusals:
         return Step(Action.REFUSE, phases[0].name, reasons=refusals)
-    if len(phases) == 1:
+    if phases[-1] is START_QUORUM:
         return None
+    phase = BROKERS_TO_MIGRATION if is_rollback else BEGIN_DUAL_WRITE
     if (broker := membership.joining_broker(state)) is not None:
-        return Step(Action.CHANGE, phases[1].name, broker, Mode.MIGRATION)
+        return Step(Action.CHANGE, phase.name, broker, Mode.MIGRATION)
     if not is_rollback and (removed := membership.removed_brokers(state)):
-        return Step(Action.UNREGISTER, phases[1].name, removed=tuple(removed))
+        return Step(Action.UNREGISTER, phase.name, removed=tuple(removed))
     return None
 
 
@@ -259,7 +260,7 @@ def _with_advice(state: ClusterState, step: Step) -> Step:
 def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
     ahead = next(changes_ahead(state.nodes, phases, state.leaders, state.unchecked_brokers), None)
     for phase in phases:
-        if phase is ROLLBACK[-1] and state.is_claimed:
+        if phase is BROKERS_TO_ZOOKEEPER and state.is_claimed:
             if reasons := missing_problems(state):
                 return Step(Action.WAIT, phase.name, reasons=reasons)
             if state.status is None and not state.is_rejected:
@@ -267,12 +268,12 @@ def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
             sign = "a controller responds" if state.is_rejected else "the quorum has a leader"
             return Step(Action.WAIT, phase.name, reasons=(Wait.UNSEEN_CONTROLLER(sign=sign),))
         if ahead is not None and ahead[0].name == phase.name:
-            if phase is FORWARD[2] and ahead[1].is_starting:  # Its restart in migration mode has to end first.
+            if phase is BROKERS_TO_KRAFT and ahead[1].is_starting:  # Its restart in migration mode has to end first.
                 return Step(Action.WAIT, phase.name, reasons=health_problems(state) or (awaited(ahead[1]),))
             return _change(state, phases, *ahead)
         if reasons := _unfinished_stages(state, phase):
             return Step(Action.WAIT, phase.name, reasons=reasons, remedy=_remedy(state, phase))
-        if phase is FORWARD[2] and not state.has_begun_finalizing and (reasons := hazard_problems(state)):
+        if phase is BROKERS_TO_KRAFT and not state.has_begun_finalizing and (reasons := hazard_problems(state)):
             return Step(Action.WAIT, phase.name, reasons=reasons)
     reasons = health_problems(state)
     return Step(Action.WAIT if reasons else Action.DONE, phases[-1].name, reasons=reasons)
@@ -284,9 +285,9 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
     Every CHANGE of a node that may be running comes from here.
     """
     change = Step(Action.CHANGE, phase.name, node, phase.mode, is_new=is_new(state, node))
-    if phase is ROLLBACK[2] and (reasons := missing_problems(state)):
+    if phase is STOP_QUORUM and (reasons := missing_problems(state)):
         return Step(Action.WAIT, phase.name, reasons=reasons)
-    if phase is ROLLBACK[2] and state.has_no_controller and not state.is_rejected:
+    if phase is STOP_QUORUM and state.has_no_controller and not state.is_rejected:
         return msgspec.structs.replace(change, is_urgent=True)
     if phases is ROLLBACK and _is_unused(state, node):
         return change
@@ -304,7 +305,7 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
         reasons = reasons or spare_replica_problems(state, brokers)
     if phases is ROLLBACK and not (node.is_due or node.is_starting):
         reasons += missing_problems(state)
-    if phase in (FORWARD[2], DISCARD_LOG):
+    if phase in (BROKERS_TO_KRAFT, DISCARD_LOG):
         reasons += hazard_problems(state)
     reasons += tuple(Wait.FINDING(finding=each) for each in state.blockers)
     return Step(Action.WAIT, phase.name, reasons=reasons) if reasons else change
@@ -333,12 +334,12 @@ def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
     Not even a broker that is down starts in KRaft mode while it would get wrong configs or credentials.
     """
     no_effect = None if node.is_due else without_effect(state, node)
-    if phase is FORWARD[2] and (reasons := hazard_problems(state)):
+    if phase is BROKERS_TO_KRAFT and (reasons := hazard_problems(state)):
         step = Step(Action.WAIT, phase.name, reasons=reasons)
     # A new controller would be formatted again, so it has to wait while there are blockers.
     elif is_down(state, node) and not (state.blockers and not node.is_due and is_new(state, node)):
         step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=is_new(state, node))
-    elif reasons := _earlier_stages(state, FORWARD[2] if phase is DISCARD_LOG else phase, node):
+    elif reasons := _earlier_stages(state, BROKERS_TO_KRAFT if phase is DISCARD_LOG else phase, node):
         step = Step(Action.WAIT, phase.name, reasons=reasons)
     else:
         step = _change(state, phases, phase, node)
@@ -428,7 +429,7 @@ def _rollback_mode(state: ClusterState, node: NodeState) -> Mode:
 def _rollback_window(state: ClusterState, phase: Phase) -> Reason | None:
     """Return the reason why it is too early to finalize, if any."""
     is_begun = any(node.mode is Mode.KRAFT for node in state.controllers)
-    if phase is not FORWARD[-1] or is_begun or state.reversible_until is None:
+    if phase is not FINALIZE or is_begun or state.reversible_until is None:
         return None
     return Wait.WINDOW(until=state.reversible_until)
 
