@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.common.wording import some
 from pykraft.config.kafka_config import listener_prefix
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration_tools import setting_readers as readers
@@ -28,10 +29,11 @@ EXPECTED_BROKER_CONFIGS: Final = (
 _CONTROLLER_GROUPS: Final = (readers.DECISIONS, readers.TOPICS, readers.ACCESS)
 
 
-class Difference(msgspec.Struct, frozen=True):
+class Difference(msgspec.Struct, frozen=True, omit_defaults=True):
     """An observed value, such as a topic config, that differs from the pre-migration baseline.
 
-    `before` or `now` is None if the value did not exist at that time.
+    `before` or `now` is None if the value did not exist at that time. `brokers` has the KRaft-mode brokers with the
+    value `now`, if others have another value.
     """
 
     aspect: str
@@ -39,6 +41,7 @@ class Difference(msgspec.Struct, frozen=True):
     key: str
     before: str | None
     now: str | None
+    brokers: tuple[int, ...] = ()
 
     @property
     def id(self) -> str:
@@ -52,7 +55,8 @@ class Difference(msgspec.Struct, frozen=True):
 
     @property
     def change(self) -> str:
-        return f"was {_shown(self.before)} and is now {_shown(self.now)}"
+        where = f" on broker {some(self.brokers)}" if self.brokers else ""
+        return f"was {_shown(self.before)} and is now {_shown(self.now)}{where}"
 
 
 class _Rule(NamedTuple):
@@ -102,9 +106,23 @@ def differences(before: Observation, now: Observation) -> list[Difference]:
     found += (each for each in _controller(before, now) if each not in known)
     found += _brokers(before.facts.get(Aspect.BROKER_CONFIG, {}), now.facts.get(Aspect.BROKER_CONFIG, {}))
     for aspect in _PLAIN_ASPECTS:
-        if aspect in before.facts and aspect in now.facts:
-            found += _compared(aspect, before.facts[aspect], now.facts[aspect])
+        if aspect in before.facts:
+            found += _on_any_broker(aspect, before.facts[aspect], now)
     return found
+
+
+def _on_any_broker(aspect: Aspect, before: Facts, now: Observation) -> Iterator[Difference]:
+    """Yield each difference in an aspect once, and name its brokers unless all KRaft-mode brokers have it."""
+    holders: dict[Difference, list[int]] = {}
+    if aspect in now.facts:
+        holders = {difference: [] for difference in _compared(aspect, before, now.facts[aspect])}
+    for broker_id, facts in now.access_by_broker.items():
+        if aspect in facts:
+            for difference in _compared(aspect, before, facts[aspect]):
+                holders.setdefault(difference, []).append(broker_id)
+    for difference, brokers in holders.items():
+        is_everywhere = len(brokers) == len(now.access_by_broker)
+        yield difference if is_everywhere else msgspec.structs.replace(difference, brokers=tuple(brokers))
 
 
 def set_before(before: Observation, now: Observation) -> list[Difference]:

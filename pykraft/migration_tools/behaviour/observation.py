@@ -61,6 +61,9 @@ class Observation(msgspec.Struct, kw_only=True):
     `listener` is the brokers' listener that responded, or empty if none did. `facts` has the values of each observed
     Aspect, and `gaps` says what could not be observed, and why. For each topic with inconsistent topic ids, `wrong_ids`
     describes where the other id was found.
+
+    In a comparison, `access_by_broker` has the ACLs, quotas and SCRAM users of each KRaft-mode broker, in the form of
+    `facts`. It is empty in a baseline.
     """
 
     listener: str = ""
@@ -68,6 +71,7 @@ class Observation(msgspec.Struct, kw_only=True):
     end_offsets: dict[str, EndOffsets] = {}
     gaps: dict[str, str] = {}
     wrong_ids: dict[str, str] = {}
+    access_by_broker: dict[int, dict[str, Facts]] = {}
 
     @property
     def has_mutation_quota(self) -> bool:

@@ -74,7 +74,7 @@ class Target(NamedTuple):
     `brokers` has each broker's listeners by name, in the order in which they are tried. Cluster-wide queries go to the
     first broker. `controllers` has the KRaft controllers' addresses once they have taken over; before that,
     `zookeeper_ids` has the topic ids from ZooKeeper. If a `baseline` is given, its listener and its probed topic are
-    used again.
+    used again, and each of `kraft_brokers` is asked for its own ACLs, quotas and SCRAM users.
     """
 
     brokers: Mapping[int, Mapping[str, Listener]]
@@ -82,6 +82,7 @@ class Target(NamedTuple):
     zookeeper_ids: Mapping[str, str] = {}
     baseline: Observation | None = None
     with_topic_configs: bool = True
+    kraft_brokers: Sequence[int] = ()
 
 
 class Logins(NamedTuple):
@@ -95,7 +96,13 @@ async def observe(logins: Logins, target: Target) -> Observation:
     If the target has no baseline and the brokers cannot be queried, returns an observation whose `listener` is empty.
     """
     if target.baseline is not None:
-        return await _Observer(logins, target, target.baseline.listener).observe()
+        found = await _Observer(logins, target, target.baseline.listener).observe()
+        for broker_id in target.kraft_brokers:  # Each has replayed its own log, and can have lost other entries.
+            alone = Target({broker_id: target.brokers[broker_id]})
+            own = await _Observer(logins, alone, found.listener).observe_access()
+            found.access_by_broker[broker_id] = own.facts
+            found.gaps |= own.gaps
+        return found
     reasons, usable = [], []
     for name in next(iter(target.brokers.values()), {}):
         observer = _Observer(logins, target, name)
@@ -158,6 +165,12 @@ class _Observer:
             await self._validate_alteration(node, topics)
         if self._target.controllers:
             await self._controller()
+        return self._found
+
+    async def observe_access(self) -> Observation:
+        """Query only the first broker's ACLs, quotas and SCRAM users. Raises NodeRequestError."""
+        async with self._connected(self._first) as node:
+            await self._access(node)
         return self._found
 
     async def _metadata(self, node: NodeClient) -> MetadataResponseData:

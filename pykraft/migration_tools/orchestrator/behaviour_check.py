@@ -165,7 +165,11 @@ class BehaviourCheck:
                     others.append(difference)
             return now, others
 
-        now, others = await async_poll(compare, CONFIRM_S, until=lambda last: not last[1], interval_s=CONFIRM_PAUSE_S)
+        now, others = await compare()
+        if others:  # A broker's time to catch up begins now, since one observation can take longer than CONFIRM_S.
+            now, others = await async_poll(
+                compare, CONFIRM_S, until=lambda last: not last[1], interval_s=CONFIRM_PAUSE_S
+            )
         return now, [*fallen.values(), *others]
 
 
@@ -202,6 +206,7 @@ async def _target(
         controllers=nodes.controllers if is_kraft else (),
         zookeeper_ids={} if is_kraft or port is None else await read_topic_ids(port),
         with_topic_configs=len(set(modes.values())) == 1,
+        kraft_brokers=[broker_id for broker_id in brokers if modes[broker_id] is Mode.KRAFT],
     )
 
 

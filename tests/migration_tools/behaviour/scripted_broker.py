@@ -30,7 +30,7 @@ class ScriptedBroker:
     """Broker 1, with the topic `orders` of one partition. The first `offset_errors` ListOffsets requests fail."""
 
     def __init__(self) -> None:
-        self.requests = []
+        self.requests, self.known_brokers = [], [1]
         self.quota, self.is_denied, self.offset_errors = "producer_byte_rate", False, 0
         self.controller_ids = itertools.repeat(-1)
         self.fetch_error = ErrorCode.UNKNOWN_LEADER_EPOCH
@@ -63,7 +63,9 @@ class ScriptedBroker:
         elif key is ApiKey.METADATA:
             partition = metadata.MetadataResponsePartition(0, 0, 1, 0, [1], [1])
             response.controller_id = next(self.controller_ids)
-            response.brokers = [metadata.MetadataResponseBroker(1, "not-registered", 1, "rack-a")]
+            response.brokers = [
+                metadata.MetadataResponseBroker(id_, "not-registered", 1, "rack-a") for id_ in self.known_brokers
+            ]
             response.topics = [metadata.MetadataResponseTopic(0, "orders", TOPIC_ID, partitions=[partition])]
         elif key is ApiKey.DESCRIBE_CLIENT_QUOTAS:
             response.entries = [quotas.EntryData([quotas.EntityData("user", None)], [quotas.ValueData(self.quota, 5)])]

@@ -6,6 +6,7 @@ import pytest
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.migration_tools.behaviour import observer
+from pykraft.migration_tools.behaviour.comparison import differences
 from pykraft.migration_tools.behaviour.observer import Logins, Target, observe
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
@@ -84,3 +85,21 @@ async def test_a_failed_end_offset_request_is_retried_a_limited_number_of_times(
     broker.offset_errors = observer.OFFSET_ATTEMPTS_MAX
     with pytest.raises(NodeRequestError, match="end offset of orders-0"):
         await observe(Logins(), target)
+
+
+async def test_a_quota_or_a_right_that_only_the_second_kraft_broker_has_lost_is_a_difference(broker, nursery):
+    second, broker.known_brokers = ScriptedBroker(), [1, 2]
+    target = Target({id_: (await each.start(nursery)).brokers[1] for id_, each in ((1, broker), (2, second))})
+    baseline = await observe(Logins(), target)
+
+    async def changes():
+        now = await observe(Logins(), target._replace(baseline=baseline, kraft_brokers=[1, 2]))
+        return {each.id: each.change for each in differences(baseline, now)}
+
+    assert await changes() == {}
+    second.quota = "consumer_byte_rate"
+    assert (await changes())["changed:quota:default-user:producer_byte_rate"].endswith("absent on broker 2")
+    broker.quota, second.is_denied = second.quota, True
+    assert (await changes())["changed:response:DescribeAcls"].endswith("on broker 2")
+    second.is_denied = False
+    assert (await changes())["changed:quota:default-user:producer_byte_rate"].endswith("absent")

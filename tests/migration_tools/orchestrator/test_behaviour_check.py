@@ -8,6 +8,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.config.kafka_config import KafkaConfig
@@ -15,7 +16,7 @@ from pykraft.migration_tools.behaviour.baseline import ROOT
 from pykraft.migration_tools.behaviour.observation import Observation
 from pykraft.migration_tools.behaviour.observer import Logins
 from pykraft.migration_tools.findings import Acceptances
-from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes
+from pykraft.migration_tools.orchestrator.behaviour_check import CONFIRM_S, BehaviourCheck, Nodes, Occasion
 from pykraft.migration_tools.orchestrator.runner import Outcome, Runner, approve_all, dry_run
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK
 from pykraft.zookeeper.fake.server import FakeZooKeeper
@@ -195,3 +196,22 @@ async def test_the_advice_is_not_to_restore_the_config_of_a_deleted_topic(
     cluster.behave = lambda _: observation(*changes)
     assert await cluster.run(KRAFT_BROKERS, ["changed:topic:orders:id"]) is Outcome.DIFFERS
     assert ("Fix it" in cluster.output, "`accept`" in cluster.output) == (invites_old_value, True)
+
+
+@pytest.mark.parametrize(("stale_responses", "ids"), [(1, []), (2, [NO_DENIAL_ID])])
+async def test_a_later_kraft_broker_is_compared_and_may_catch_up_after_a_slow_observation(
+    autojump_clock, cluster, stale_responses, ids
+):
+    assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
+    cluster.model.go(FORWARD, 2)
+    stale = [observation(NO_DENIAL)] * stale_responses
+
+    async def observe(target):
+        assert target.kraft_brokers == [0, 1]
+        await trio.sleep(2 * CONFIRM_S)
+        found = observation()
+        found.access_by_broker = {0: found.facts, 1: (stale.pop() if stale else found).facts}
+        return found
+
+    cluster.check.observe = observe
+    assert [each.id for each in await cluster.review(Occasion.CHANGE)] == ids
