@@ -38,6 +38,17 @@ WHEN_DISCARDING_LOGS: Final = (
     " from a controller"
 )
 
+USERS_NAMED_MAX: Final = 100
+"""The most possibly deleted users that a finding names. Only the operator can tell the deleted ones from the rest."""
+
+_KEEPS_ITS_LOG: Final = (
+    "in records that the controller no longer serves. A ZooKeeper-mode broker may be older than Kafka 3.7, and then"
+    " keeps these records at every restart. In KRaft mode it can reject the logins of all other SCRAM users"
+)
+_IF_HARMLESS: Final = (
+    "Accept this id only if no such credential was deleted since the copy, if all brokers run Kafka 3.7.1 or later, or"
+    " if each older broker's directory __cluster_metadata-0 was removed after the trimming"
+)
 _ENDLESS_SYNC: Final = (
     "cannot be stored in ZooKeeper. Kafka's controller fails on it in the sync after its election, and ZooKeeper-mode"
     " brokers then get no more metadata"
@@ -67,12 +78,46 @@ def replay_hazards(
             warning(
                 Code.NOT_COMPARED,
                 Code.REPLAYED_LOG,
-                "was not checked for all deletions since the copy, since older records are gone or cannot be read",
-                "if a topic was deleted and created again since the copy, set each config of the old topic to the value"
-                " that the new topic should have. Give each deleted SCRAM user a random password",
+                "was checked only in the records that the controller still serves",
+                "a broker of Kafka 3.7.1 or later discards the older records when it restarts in migration mode, and"
+                " then needs no repair for them. Only if a broker has kept them: where a topic was deleted and created"
+                " again since the copy, set each config of the old topic to the value that the new topic should have,"
+                " and give each deleted SCRAM user a random password",
             )
         )
     return found
+
+
+def kept_deletions(credentials: Collection[ScramKey] | None) -> Iterator[Finding]:
+    """Yield the blockers for brokers that keep their metadata logs, given the `possibly_deleted_credentials`."""
+    if credentials is None:
+        yield Finding(
+            Code.NOT_COMPARED,
+            Severity.BLOCKER,
+            "a SCRAM credential",
+            f"may have been deleted {_KEEPS_ITS_LOG}",
+            f"let this command read {paths.MIGRATION}, and {paths.CONFIG_USERS} with its children, so that it can name"
+            f" the users. In a secured ZooKeeper, that needs the brokers' login. {_IF_HARMLESS}",
+            f"{UNCHECKED_ID}:users:unreadable",
+        )
+        return
+    for code, mechanism in client_entities.SCRAM_MECHANISMS.items():
+        if users := sorted(user for its_code, user in credentials if its_code == code):
+            yield Finding(
+                Code.NOT_COMPARED,
+                Severity.BLOCKER,
+                f"the {mechanism} credential of {one_line(some(users, USERS_NAMED_MAX))}",
+                f"may have been deleted {_KEEPS_ITS_LOG}",
+                f"{_password_repair('each named user', mechanism)}. {_IF_HARMLESS}",
+                finding_id(f"{UNCHECKED_ID}:users:{mechanism}", *users),
+            )
+
+
+def _password_repair(users: str, mechanism: str) -> str:
+    return (
+        f"with `kafka-configs --bootstrap-server`, give {users} a {mechanism} credential with a random password that"
+        " nobody keeps, and do not delete it again during the migration"
+    )
 
 
 def config_repair(keys: str) -> str:
@@ -93,7 +138,8 @@ def _unchecked(brokers: Sequence[int]) -> Finding:
         " a SCRAM user. In KRaft mode, such a broker can delete a recreated topic's messages, or reject SCRAM logins",
         "restart each of these brokers once more in migration mode, so that it discards that log. Restart one broker at"
         f" a time, and only while no partition is under-replicated. {WHEN_DISCARDING_LOGS}. If a later snapshot or"
-        " trimming of the controller's log brings this finding back after those restarts, accept its id",
+        " trimming of the controller's log brings this finding back after those restarts, accept its id, but first"
+        " repair any finding about SCRAM credentials, which that id accepts too",
         UNCHECKED_ID,
     )
 
@@ -136,8 +182,7 @@ def _lost_users(image: MetadataImage, delta: SingleDelta, severity: Severity) ->
                 f"the {mechanism} credential of {deleted}",
                 "was deleted. A broker that starts in KRaft mode, or a restarted controller of Kafka's, can therefore"
                 f" lose the credentials of all other users: {one_line(some(valid))}",
-                f"with `kafka-configs --bootstrap-server`, give {deleted} a {mechanism} credential with a random"
-                " password that nobody keeps, and do not delete it again during the migration",
+                _password_repair(deleted, mechanism),
                 finding_id(f"{Code.REPLAYED_LOG}:deleted-user:{mechanism}", *fatal),
             )
         if lost := [user for user in valid if ScramKey(code, user) not in image.scram]:

@@ -45,6 +45,8 @@ class LeadersLog:
         self.offset_watch = OffsetWatch()
         self.metadata_level_max = 0
         """The highest level of metadata.version that the active controller supports, which tells its release."""
+        self.produce_versions: dict[int, int] = {}
+        """The highest version of Produce of each broker that was asked for it, which tells that broker's release."""
         self.has_warned_of_closed_znodes = False
         self.silent_voters: dict[int, float] = {}
         """The seconds since the last Fetch of each voter that has not fetched for VOTER_SILENCE_S_MAX."""

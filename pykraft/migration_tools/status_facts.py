@@ -24,15 +24,18 @@ from pykraft.client.zk_reader import state_from
 from pykraft.common.polling import async_poll
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import some
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.zk_contents import PlainPasswords
-from pykraft.migration_tools.broker_releases import are_all_before_3_8
+from pykraft.migration_tools.broker_releases import are_all_before_3_8, are_all_since_3_7
 from pykraft.migration_tools.findings import Acceptances, Finding
 from pykraft.migration_tools.hazards import (
     STALE_CONFIGS_SINCE,
     UNCHECKED_ID,
+    kept_deletions,
     replay_hazards,
     stuck_replicas,
     unstorable_metadata,
@@ -56,7 +59,7 @@ from pykraft.migration_tools.status import (
     is_dual_write_working,
     is_of_another_log,
 )
-from pykraft.migration_tools.unchecked_brokers import unchecked_brokers
+from pykraft.migration_tools.unchecked_brokers import possibly_deleted_credentials, unchecked_brokers
 from pykraft.migration_tools.zk_comparison import Compare, UnknownSecrets, missing_operations
 from pykraft.migration_tools.zk_survey import ReadStored, stored_metadata, zookeeper_facts
 from pykraft.migration_tools.znode_differences import harms_only_a_rollback, manual_repairs, missing_id, unaccepted
@@ -188,6 +191,7 @@ async def with_hazards(
             are_nodes_old = await are_all_before_3_8(image.brokers.values(), BROKER_TIMEOUT_S)
         if port is not None:
             unchecked = await unchecked_brokers(port, image, log.delta)
+            found += await _hazards_of_old_brokers(log, port, image)
         found += replay_hazards(image, log.delta, are_nodes_old=are_nodes_old, unchecked=unchecked)
         if facts.has_kafkas_problems:
             found += stuck_replicas(image, log.delta, restarting)
@@ -196,6 +200,20 @@ async def with_hazards(
     if unchecked and acceptances.accepts(UNCHECKED_ID):
         unchecked = []
     return replace(facts, hazards=acceptances.apply(found), unchecked_brokers=unchecked)
+
+
+async def _hazards_of_old_brokers(log: LeadersLog, port: ZooKeeperPort, image: MetadataImage) -> list[Finding]:
+    """Return blockers if a broker before Kafka 3.7 may have the trimmed deletion of a SCRAM user in its own log.
+
+    Such a broker keeps its log at a restart, so its epoch proves nothing. So does 3.7.0, but that release cannot be
+    told from 3.7.1. Topics need no blocker, since their stale configs begin with 3.8.
+    """
+    brokers = [broker for broker in image.brokers.values() if broker.is_migrating_zk_broker]
+    admits_old_brokers = image.metadata_version < MetadataVersion.IBP_3_7_IV0
+    if not (log.delta.lacks_records and brokers and admits_old_brokers):
+        return []
+    found = list(kept_deletions(await possibly_deleted_credentials(port, image)))
+    return [] if found and await are_all_since_3_7(brokers, BROKER_TIMEOUT_S, log.produce_versions) else found
 
 
 def _is_copied(facts: StatusFacts) -> bool:

@@ -6,12 +6,14 @@ that is newer than /migration, and a deleted SCRAM credential leaves a changed z
 the same traces, so they prove no danger.
 
 From 3.7.1 on, a broker deletes its metadata log at each start in migration mode, and fetches the controller's snapshot.
+An older broker keeps its log, so a restart does not protect it from the `possibly_deleted_credentials`.
 Source: KafkaServer.scala (3.9).
 """
 
 from __future__ import annotations
 
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ScramKey
 from pykraft.migration.client_entities import SCRAM_MECHANISMS
 from pykraft.migration_tools.single_delta import SingleDelta
 from pykraft.zookeeper import paths
@@ -34,12 +36,29 @@ async def unchecked_brokers(port: ZooKeeperPort, image: MetadataImage, delta: Si
     return older if older and await _has_trace_of_deletion(port, image) else []
 
 
+async def possibly_deleted_credentials(port: ZooKeeperPort, image: MetadataImage) -> list[ScramKey] | None:
+    """Return the SCRAM credentials that may have been deleted since the copy, or None if ZooKeeper does not tell.
+
+    A credential that the log has is left out, even if Kafka's controller has erased it from its znode: the repair
+    would replace a password that is in use. Raises ZooKeeperError.
+    """
+    if not image.scram:
+        return []
+    try:
+        if (migration := await get_data(port, paths.MIGRATION)) is None:
+            return None
+        return [key for key in await _lacking_credentials(port, image, migration.stat.czxid) if key not in image.scram]
+    except (RequestFailedError, ZnodeError):
+        return None
+
+
 async def _has_trace_of_deletion(port: ZooKeeperPort, image: MetadataImage) -> bool:
     try:
         if (migration := await get_data(port, paths.MIGRATION)) is None:
             return True
         since_zxid = migration.stat.czxid
-        return await _has_changed_user(port, image, since_zxid) or await _has_new_topic(port, image, since_zxid)
+        has_changed_user = bool(await _lacking_credentials(port, image, since_zxid))
+        return has_changed_user or await _has_new_topic(port, image, since_zxid)
     except (RequestFailedError, ZnodeError):
         return True
 
@@ -49,16 +68,22 @@ async def _has_new_topic(port: ZooKeeperPort, image: MetadataImage, since_zxid: 
     return any(not isinstance(znode, DataResult) or znode.stat.czxid > since_zxid for znode in znodes)
 
 
-async def _has_changed_user(port: ZooKeeperPort, image: MetadataImage, since_zxid: int) -> bool:
-    """Return whether a user's znode has changed since `since_zxid`, and lacks a SCRAM mechanism that is in use."""
-    in_use = {SCRAM_MECHANISMS.get(key.mechanism) for key in image.scram}
+async def _lacking_credentials(port: ZooKeeperPort, image: MetadataImage, since_zxid: int) -> list[ScramKey]:
+    """Return, for each SCRAM mechanism in use, the users whose znodes have changed since `since_zxid` and lack it.
+
+    A znode that cannot be read lacks every mechanism.
+    """
+    in_use = {key.mechanism for key in image.scram}
     if not in_use:
-        return False
-    names = await get_children(port, paths.CONFIG_USERS) or []
-    users = [f"{paths.CONFIG_USERS}/{name}" for name in names if name != paths.DEFAULT_ENTITY]
-    for path, znode in zip(users, await get_data_many(port, users), strict=True):
-        if not isinstance(znode, DataResult):
-            return True
-        if znode.stat.mzxid > since_zxid and not in_use.issubset(decode_config(path, znode.data)):
-            return True
-    return False
+        return []
+    names = [name for name in await get_children(port, paths.CONFIG_USERS) or [] if name != paths.DEFAULT_ENTITY]
+    users = [f"{paths.CONFIG_USERS}/{name}" for name in names]
+    lacking: list[ScramKey] = []
+    for name, path, znode in zip(names, users, await get_data_many(port, users), strict=True):
+        if isinstance(znode, DataResult) and znode.stat.mzxid <= since_zxid:
+            continue
+        config = decode_config(path, znode.data) if isinstance(znode, DataResult) else {}
+        lacking += (
+            ScramKey(code, paths.desanitize(name)) for code in in_use if SCRAM_MECHANISMS.get(code) not in config
+        )
+    return lacking

@@ -10,6 +10,7 @@ import trio
 from pykraft.client import log_copy
 from pykraft.client.metadata_log import SnapshotNotFoundError
 from pykraft.client.quorum import NodeRequestError
+from pykraft.common.address import HostPort
 from pykraft.image.model import ResourceType
 from pykraft.log.batch import encode_batch
 from pykraft.migration_tools import leaders_log, past_records
@@ -20,11 +21,14 @@ from pykraft.migration_tools.orchestrator import agents, runner
 from pykraft.migration_tools.orchestrator.managed_node import CommandError
 from pykraft.migration_tools.orchestrator.migrate import migrate
 from pykraft.migration_tools.tasks import background_tasks
+from pykraft.protocol.api import response_class
+from pykraft.protocol.messages import alter_user_scram_credentials_request as scram
 from pykraft.protocol.messages.fetch_response import PartitionData
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.server import snapshots
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.zookeeper_access import connected
+from pykraft.transport import BlockingConnection
 from tests.migration_tools.dual_write import DEADLINE_S, SNAPSHOTS, dry_run_of, idle_until_a_snapshot
 from tests.support.waiting import until
 
@@ -62,7 +66,7 @@ def test_the_status_blocks_and_the_run_restarts_each_broker_once_more_although_t
     assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
     assert list(found["findings"][0]) == ["code", "severity", "subject", "problem", "remedy", "id"]
     assert status(m, *STRICT, "--accept", ID)["verdict"] == "on track"
-    planned, prompts = dry_run_of(m), []
+    planned, prompts, lines = dry_run_of(m), [], []
     assert "broker 1 and 2" in found[GOAL]["detail"]
     assert all("__cluster_metadata-0" in text for text in (found[GOAL]["detail"], str(planned)))
 
@@ -72,7 +76,8 @@ def test_the_status_blocks_and_the_run_restarts_each_broker_once_more_although_t
             await trio.to_thread.run_sync(wait_trimmed, m)
         return True
 
-    assert m._stages.run(GOAL, print, DEADLINE_S, approver=approve).reached
+    assert m._stages.run(GOAL, lines.append, DEADLINE_S, approver=approve).reached
+    assert ["first restarts each such broker" in line for line in lines if ID in line] == [True]
     assert prompts == [f"{GOAL}: {each.description}" for each in planned.changes]
     assert (["once more" in each for each in prompts], m._stages.nodes.restarts) == ([1, 0, 1, 0], {1: 2, 2: 2})
 
@@ -93,6 +98,29 @@ def test_a_restart_without_effect_is_repeated_once_and_holds_up_no_way_out(m, wa
     assert ignored == ["restart 1"] * 2
     goal, accept = ("back", []) if way_out == "rollback" else (GOAL, [ID])
     assert (m._stages.run(goal, print, DEADLINE_S, accept).reached, nodes.restarts) == (True, {1: 1, 2: 1})
+
+
+def alter_users(m, add="", delete=""):
+    request = scram.AlterUserScramCredentialsRequestData(
+        deletions=[scram.ScramCredentialDeletion(name, 1) for name in delete],
+        upsertions=[scram.ScramCredentialUpsertion(name, 1, 4096, b"s" * 16, b"p" * 32) for name in add],
+    )
+    with BlockingConnection(*HostPort.parse(m.controller.address), "test", DEADLINE_S) as connection:
+        assert not any(each.error_code for each in connection.ask(request, 0, response_class(request.API_KEY)).results)
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+
+
+def test_a_deleted_user_blocks_the_run_of_old_brokers_but_no_advance_or_rollback(migrated, status, monkeypatch):
+    monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 20)
+    settings, id_ = SNAPSHOTS | {"metadata.max.retention.bytes": 1}, f"{ID}:users:SCRAM-SHA-256:a"
+    m = migrated("dual-write", release="3.6.2", controller_release="3.9.1", controller_settings=settings)
+    alter_users(m, add="abc")
+    alter_users(m, delete="a")
+    wait_trimmed(m)
+    assert id_ in str(dry_run_of(m).waiting_for)
+    assert id_ in status(m, *STRICT)[GOAL]["detail"]
+    m.advance(GOAL, timeout_s=DEADLINE_S)
+    assert m._stages.run("back", print, DEADLINE_S).reached
 
 
 def test_the_advance_of_a_test_makes_no_further_restart(m):
@@ -134,10 +162,12 @@ def test_agents_make_the_further_restart_and_old_ones_are_named(m, monkeypatch, 
     assert ("upgrade pykraft" in str(lines)) is (revision == 1)
 
 
-def test_a_wrong_config_on_the_last_broker_stops_the_run_before_that_broker_leads_again(migrated):
+@pytest.mark.parametrize("replicas", [[2, 1], [1, 2]], ids=["a leader", "a follower"])
+def test_a_wrong_config_on_the_last_broker_stops_the_run_before_that_broker_leads_again(migrated, replicas):
     m, lines = migrated("dual-write"), []
+    m.controller.delete_topic("orders")
     m.broker(1).restart("kraft")
-    m.controller.create_topic("led", assignments=[[2, 1]])
+    m.controller.create_topic("led", assignments=[replicas])
 
     async def findings(*_):
         return [blocker(Code.WRONG_CONFIG, "orders", "differs", "repair it")] if m.broker(2).mode == "kraft" else []

@@ -49,9 +49,9 @@ from pykraft.migration_tools.orchestrator.node_properties import (
 from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
 from pykraft.migration_tools.orchestrator.steps import (
-    FORWARD,
     GOALS,
     LAST_REVERSIBLE,
+    START_QUORUM,
     Action,
     Phase,
     Step,
@@ -123,6 +123,7 @@ class PlannedCluster:
         self.following: FollowingCheck | None = FollowingCheck(partial(ListeningBrokers, self._broker_login))
         self.config_check: ConfigCheck | None = ConfigCheck()
         self.discarded_logs = DiscardedLogs()
+        self._has_announced_further_restarts = False
         self.read_stored: survey.ReadStored = survey.stored_metadata
         self.read_partitions: ReadPartitions = partitions.partitions_in_zookeeper
         """The function that reads all partitions from ZooKeeper.
@@ -276,7 +277,11 @@ class PlannedCluster:
             state.status, self.log, port, self.acceptances, with_deletions=True, restarting=restarting
         )
         unchecked = self.discarded_logs.still_due(status, real_time.time())
-        return msgspec.structs.replace(state, hazards=[*map(_for_a_run, status.hazards)], unchecked_brokers=unchecked)
+        self._has_announced_further_restarts |= bool(unchecked)
+        # After those restarts, another warning about the trimmed records would read as if they had failed.
+        is_resolved = self._has_announced_further_restarts and not unchecked
+        hazards = [_for_a_run(each) for each in status.hazards if not (is_resolved and each.id == UNCHECKED_ID)]
+        return msgspec.structs.replace(state, hazards=hazards, unchecked_brokers=unchecked)
 
     async def _with_wrong_configs(self, port: ZooKeeperPort, state: ClusterState) -> ClusterState:
         """Add to the hazards the topics whose configs differ from the log on a broker that is in KRaft mode."""
@@ -505,7 +510,7 @@ class PlannedCluster:
         changes, files = [], self.files
         for phase, node in changes_left(state, phases):
             text = files.text_for(node.node_id, phase.mode)
-            is_formatted = phase is FORWARD[0] and is_new(state, node) and not node.is_due
+            is_formatted = phase is START_QUORUM and is_new(state, node) and not node.is_due
             commands = commands_of(self.plan, node, phase.mode, is_new=is_formatted)
             changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text), commands))
             texts[node.node_id] = text
@@ -531,6 +536,20 @@ class PlannedCluster:
         ids |= {node_id for node_id, settings in self.settings.items() if settings.is_due and not nodes}
         ids |= {node_id for node_id, node in self.nodes.items() if node.changing is not None}
         return [str(node) for node_id, node in self.nodes.items() if node_id in ids or node_id == self.changed]
+
+    def about_controller(self) -> str:
+        """Return a sentence that says whether the cluster has a controller, for the end of an unfinished rollback."""
+        state = self.state
+        if state is None or state.zookeeper is None:
+            return "It is not known whether the cluster has a controller"
+        if state.has_no_controller:
+            return "The cluster has no controller: the KRaft quorum holds /controller, but too few of its nodes run"
+        holder = state.zookeeper.controller
+        if holder is not None and not holder.is_kraft:
+            return f"At the last check, broker {holder.broker_id} was the controller"
+        if holder is None or state.status is None or self.changed in self.plan.controllers.hosts:
+            return "The cluster may have no controller"
+        return f"At the last check, KRaft controller {state.status.leader_id} was active"
 
 
 def _for_a_run(finding: Finding) -> Finding:
