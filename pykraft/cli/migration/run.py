@@ -51,7 +51,8 @@ def add_run_options(parser: argparse.ArgumentParser, timeout_s: float, until: st
         type=seconds,
         default=timeout_s,
         metavar="SECONDS",
-        help="give up if the cluster is not ready for the next step within this time (default: %(default)g)",
+        help="give up if the cluster is not ready for the next step within this time, or if a step keeps failing for"
+        " this long (default: %(default)g)",
     )
     json_option(parser)
 
@@ -150,9 +151,11 @@ def _last_line(options: argparse.Namespace, cluster: PlannedCluster) -> str:
     arguments = ["rollback", plan] if is_rollback else ["run", plan, "--until", options.until]
     arguments += [] if options.approve == ApprovalScope.EACH else ["--approve", options.approve]
     down, state = cluster.may_be_down(), cluster.state
-    summary = f"{', '.join(down)} may be down" if down else "this run has left no node down"
-    stops_quorum = is_rollback and cluster.changed in cluster.plan.controllers.hosts
-    if state is not None and (state.has_no_controller or (stops_quorum and state.is_claimed)):
+    kind = "broker" if is_rollback else "node"  # A rollback stops the controllers on purpose.
+    summary = f"{', '.join(down)} may be down" if down else f"this run has left no {kind} down"
+    if is_rollback:
+        summary += f". {cluster.about_controller()}"
+    elif state is not None and state.has_no_controller:
         summary += ", and the cluster may have no controller"
     if cluster.plan.agents:
         summary += "; the agents keep their goal"

@@ -18,7 +18,7 @@ from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.lock import read_state, update_state
-from pykraft.migration_tools.orchestrator.node_properties import SettingsError
+from pykraft.migration_tools.orchestrator.node_properties import Mode, SettingsError
 from pykraft.migration_tools.orchestrator.plan import read_plan
 from pykraft.migration_tools.orchestrator.progress import Progress
 from pykraft.migration_tools.orchestrator.runner import (
@@ -101,11 +101,12 @@ async def migrate(
 
 
 async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float) -> Outcome:
-    """Give the agents a goal and wait until they have reached it."""
+    """Give the agents a goal and wait until they have reached it. Retrying a failed change is no progress."""
     port, phases = await cluster.connected(), GOALS[goal]
     await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
     progress.phase, changed_s, since_s, looked_s = phases[0].name, None, trio.current_time(), -math.inf
     trend = BacklogTrend(timeout_s)
+    failing: tuple[int, Mode] | None = None
     while trio.current_time() - since_s < timeout_s:
         state = await read_state(port)
         if state.reached == goal:
@@ -116,14 +117,17 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
                 return Outcome.REFUSED
             progress.warn(warnings(polled, phases))
             return Outcome.REACHED
-        is_news = state.changed_s != changed_s
+        is_retry = failing is not None and failing == (state.node_id, state.mode)
+        is_news = state.changed_s != changed_s and not is_retry
         if is_news:
-            changed_s, since_s = state.changed_s, trio.current_time()
+            changed_s, since_s, failing = state.changed_s, trio.current_time(), None
             trend = BacklogTrend(timeout_s)
             progress.begin()
         if is_news or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
             step, looked_s = await _look(cluster, phases, progress), trio.current_time()
             step = trend.advised(step, looked_s)
+            if failing is None and state.node_id is not None and cluster.failures():
+                failing, since_s = (state.node_id, state.mode), looked_s
             if step.wait_s > timeout_s:
                 progress.report(f"{step.reasons[0]}: the agents finalize after that, unless you set another goal")
                 return Outcome.TIMED_OUT

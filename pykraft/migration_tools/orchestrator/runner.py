@@ -194,6 +194,11 @@ class _Restart(NamedTuple):
         return cls(step.node.node_id, step.mode, step.discards_log)
 
 
+def _identity(step: Step) -> _Restart | Action:
+    """Return the key that all attempts of a step share."""
+    return step.action if step.node is None else _Restart.of(step)
+
+
 class _StallClock:
     """Measures the time since a run last made progress, by executing a step or by a partition catching up."""
 
@@ -229,7 +234,10 @@ class Runner:
         may_stand_by: bool = False,
         is_settled: bool = False,
     ) -> None:
-        """Set up a migration run on an opened `cluster`. `timeout_s` limits the wait for each step to become possible.
+        """Set up a migration run on an opened `cluster`.
+
+        `timeout_s` limits the wait for each step to become possible, and the attempts after a step's first failure. It
+        never interrupts an attempt.
 
         With `may_stand_by`, which agents set, waiting for another orchestrator's lock does not count as a stall.
         `is_settled` means that the cluster has already been ready for the plan's `settle_s`, and no node has stopped or
@@ -249,6 +257,9 @@ class Runner:
         executor.report = self._progress.report
         self._notified = self._approval_prompt = ""
         self._tries: Counter[_Restart] = Counter()
+        self._restarts_left: set[_Restart] = set()
+        self._failures: dict[_Restart | Action, Step] = {}
+        """For each step that has failed since the last progress, the WAIT that reports its latest error."""
         self._executed_s = trio.current_time()
         self._stalled_since_s = math.inf
         self._remedies = 0
@@ -282,16 +293,16 @@ class Runner:
             if step.action is Action.REFUSE:
                 self._progress.report("\n".join(self._cluster.worded(step).reasons))
                 return Outcome.REFUSED
+            step = self._or_lasting_failure(step, now_s - progress_s)
             if step.action is Action.WAIT:
                 ready_s, is_fetched, self._is_reviewed = None, False, False
                 if not await self._wait(step, now_s - progress_s, begun_s):
                     return Outcome.TIMED_OUT
                 continue
             ready_s = now_s if ready_s is None else ready_s
-            if not step.is_urgent and now_s - ready_s < (settle_s := self._cluster.plan.settle_s):
+            if not step.is_urgent and now_s - ready_s < self._cluster.plan.settle_s:
                 # Registrations and ISRs may still be those from before the last restart.
-                self._progress.wait([Wait.SETTLING(seconds=settle_s)])
-                await self._pause(begun_s)
+                await self._settle(step, begun_s)
             elif not self._is_reviewed and (occasion := _occasion(step, self._phases)) is not None:
                 if (outcome := await self._review(occasion, now_s - progress_s)) is not None:
                     return outcome  # Otherwise poll again: the comparison may have taken a long time.
@@ -307,22 +318,35 @@ class Runner:
             elif not is_fetched and not await self._executor.prepare(step):
                 is_fetched = True  # The node's file has changed: check it in another poll.
             else:
-                totals.restarts += step.action is Action.CHANGE
-                await self._execute(step)
-                self._trend = BacklogTrend(self._timeout_s)
-                progress_s, ready_s, is_fetched = trio.current_time(), None, False
+                progress_s = await self._attempt(step, totals, progress_s)
+                ready_s, is_fetched = None, False
 
     def _begins_anew(self, step: Step) -> bool:
-        """Reset the wait timers and return True if the lock was just acquired or the rollback
-        window has just closed.
+        """Reset the wait timers and return True if the run has advanced without a successful step.
+
+        That is so if the lock was just acquired, the rollback window has just closed, or a step has restarted its node
+        before it failed.
         """
         is_held_back = step.is_locked_out or step.wait_s > 0
-        begins = self._was_held_back and not is_held_back
+        has_restarted = any(isinstance(key, _Restart) and key not in self._restarts_left for key in self._failures)
+        begins = has_restarted or (self._was_held_back and not is_held_back)
         self._was_held_back = is_held_back
         if begins:
+            self._failures.clear()
             self._stall = _StallClock()
             self._progress.begin()
         return begins
+
+    def _or_lasting_failure(self, step: Step, waited_s: float) -> Step:
+        """Replace a step that has kept failing until the timeout with the WAIT that reports its error."""
+        is_given_up = step.action is not Action.WAIT and waited_s >= self._timeout_s
+        return self._failures.get(_identity(step), step) if is_given_up else step
+
+    async def _settle(self, step: Step, begun_s: float) -> None:
+        """Sleep until the next poll while the cluster settles. Before a retry, the step's error stays the reason."""
+        if _identity(step) not in self._failures:
+            self._progress.wait([Wait.SETTLING(seconds=self._cluster.plan.settle_s)])
+        await self._pause(begun_s)
 
     async def _pause(self, begun_s: float) -> None:
         """Sleep between polls, for about as long as a poll takes, and at least for the poll interval.
@@ -340,11 +364,13 @@ class Runner:
             step = next_step(state, self._phases)
             if state.lock_owner is None:
                 progress.warn(warnings(state, self._phases))
-                left = {
+                self._restarts_left = {
                     _Restart(node.node_id, phase.mode, phase is DISCARD_LOG)
                     for phase, node in changes_left(state, self._phases)
                 }
-                progress.total = len(self._tries.keys() | left)
+                progress.total = len(self._tries.keys() | self._restarts_left)
+                if step.node is not None:  # The restart of a joining broker can be outside the phases.
+                    self._restarts_left.add(_Restart.of(step))
             if step.action is Action.CHANGE and not step.is_urgent:
                 self._cluster.changes(state, self._phases)  # Raises now if a later change is impossible.
             is_restarting = step.action is Action.RESTORE_LEADERS or any(node.is_starting for node in state.nodes)
@@ -428,21 +454,37 @@ class Runner:
         self._stalled_since_s = min(self._stalled_since_s, now_s)
         return Step(step.remedy, step.phase) if now_s - self._stalled_since_s >= STALLED_S else step
 
+    async def _attempt(self, step: Step, totals: PhaseTotals, progress_s: float) -> float:
+        """Try a step, and return the time from which the timeout counts. A repeated failure leaves `progress_s`."""
+        is_retry = _identity(step) in self._failures
+        if not is_retry:
+            totals.restarts += step.action is Action.CHANGE
+            self._announce(step)
+            self._progress.begin()
+        await self._execute(step)
+        self._trend = BacklogTrend(self._timeout_s)
+        ended_s = trio.current_time()
+        if (failure := self._failures.get(_identity(step))) is None:
+            self._notified, self._stall = "", _StallClock()
+            return ended_s
+        failing_since_s = progress_s if is_retry else ended_s
+        self._stall.seconds = ended_s - failing_since_s
+        await self._wait(failure, -math.inf, ended_s)  # The run times out only if a poll shows that the step is due.
+        return failing_since_s
+
     async def _execute(self, step: Step) -> None:
         """Execute a step. If ZooKeeper or the quorum fails meanwhile, the next poll shows how far the step got."""
         if self._stalled_since_s < math.inf:
             self._stalled_since_s, self._remedies = math.inf, self._remedies + 1
-        self._announce(step)
-        self._notified, self._is_reviewed = "", False
-        self._stall = _StallClock()
-        self._progress.begin(
-            "the step is being made" if step.node is None else f"the command for {step.node} is running"
-        )
+        self._is_reviewed = False
+        activity = "the step is being made" if step.node is None else f"the command for {step.node} is running"
         try:
-            await self._executor.execute(step)
+            with self._progress.meanwhile(activity):
+                await self._executor.execute(step)
         except (NodeRequestError, ZooKeeperError) as error:
-            self._progress.wait([str(error)])
+            self._failures[_identity(step)] = Step(Action.WAIT, step.phase, reasons=(Wait.ERROR(error=error),))
         else:
+            self._failures.clear()
             self._progress.begin("the state of the cluster is being read")
         if step.node is not None:
             self._tries[_Restart.of(step)] += 1

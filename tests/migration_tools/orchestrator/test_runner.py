@@ -16,6 +16,7 @@ from pykraft.migration_tools.orchestrator.runner import ApprovalRequest, Approva
 from pykraft.migration_tools.orchestrator.state import ClusterState
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, Phase, Step
 from pykraft.migration_tools.orchestrator.waits import Wait
+from pykraft.zookeeper.errors import ZooKeeperError
 from tests.migration_tools.orchestrator.model_cluster import TO_KRAFT, Cluster, ready_for_the_copy
 
 
@@ -255,3 +256,32 @@ async def test_the_operator_is_not_alerted_if_the_orchestrator_waits_long_for_a_
     assert (await runner.run()).reached
     assert cluster.messages == []
     assert [line for line in cluster.reports if "\n" in line] == [], "no advice"
+
+
+class DeniedCluster(TimedCluster):
+    """A model cluster in which each step takes 10 s and fails, but has its effect at attempt number `attempts`."""
+
+    def __init__(self, attempts, sync_s):
+        super().__init__(settle_s=2, sync_s=sync_s)
+        self._attempts, self.failures_s = attempts, []
+
+    async def execute(self, step):
+        await trio.sleep(10)
+        self.failures_s.append(trio.current_time())
+        if len(self.failures_s) % self._attempts == 0:
+            await super().execute(step)
+        raise ZooKeeperError("denied")
+
+
+async def test_a_step_that_keeps_failing_times_out_from_its_first_failure_and_is_announced_once(autojump_clock):
+    cluster = DeniedCluster(attempts=100, sync_s=50)
+    assert await run(cluster, FORWARD[:1], timeout_s=60) is Outcome.TIMED_OUT
+    assert 60 <= trio.current_time() - cluster.failures_s[0] <= 72
+    assert sum("start controller" in line for line in cluster.reports) == 1
+    assert ("ERROR: denied" in cluster.reports[-2], "denied" in cluster.messages[-1][1]) == (True, True)
+
+
+async def test_a_restart_that_has_its_effect_after_the_timeout_gets_its_time_to_catch_up(autojump_clock):
+    cluster = DeniedCluster(attempts=6, sync_s=50)
+    assert await run(cluster, FORWARD[:1], timeout_s=60) is Outcome.REACHED
+    assert cluster.times[1] - cluster.failures_s[0] > 60
