@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import argparse
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
-import trio
 
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import (
@@ -36,18 +34,12 @@ from pykraft.migration_tools.status import (
 )
 from pykraft.migration_tools.status_facts import status_facts, with_copy_checked, with_hazards
 from pykraft.migration_tools.tasks import background_tasks, keep_open
-from pykraft.migration_tools.waiting import WaitResult, wait_for_stage
+from pykraft.migration_tools.waiting import ReadFacts, wait_with_checks
 from pykraft.zookeeper.port import ZooKeeperPort
 
 WAIT_TIMEOUT_S: Final = 600.0
 STAGES: Final = tuple(map(str, StageName))
 IF_UNKNOWN: Final = ": give --zookeeper"
-
-ReadFacts: TypeAlias = Callable[[Callable[[str], None] | None], Awaitable[StatusFacts]]
-"""A function that reads a migration's status.
-
-Its argument is a callback for progress messages, or None to skip the slow checks.
-"""
 
 
 def _add_shared(parser: argparse.ArgumentParser) -> None:
@@ -126,38 +118,16 @@ async def _status(options: argparse.Namespace) -> int:
 async def _wait(options: argparse.Namespace) -> int:
     check_security_files(options)
     async with _reader(options) as read:
-        return await _wait_with(options, read)
-
-
-async def _wait_with(options: argparse.Namespace, read_facts: ReadFacts) -> int:
-    reasons: list[str] = []
-
-    def report(reason: str) -> None:
-        reasons.append(reason)
-        say(reason)
-
-    deadline_s = trio.current_time() + options.timeout
-
-    async def wait(*, is_watched: bool) -> WaitResult:
-        read = partial(read_facts, report if is_watched else None)
-        return await wait_for_stage(read, options.until, deadline_s - trio.current_time(), report, IF_UNKNOWN)
-
-    # The watch for a standstill and the comparison of all znodes take long, and decide no other stage.
-    needs_watch = options.until == StageName.DUAL_WRITE
-    facts, detail = await wait(is_watched=needs_watch)
-    if facts is None:
-        say(f"{options.until} was not done within {options.timeout:g} s: {reasons[-1] if reasons else detail}")
-        return CHECK_FAILED
-    is_dual_write_undecided = facts.is_lag_confirmed or facts.is_idle_write_due or options.max_lag == 0
-    if options.json and not needs_watch and is_dual_write_undecided:  # The JSON has the verdict on all stages.
-        if (watched := (await wait(is_watched=True)).facts) is None:
-            say(f"Not checked within {options.timeout:g} s: whether dual write stands still")
-        else:
-            facts = watched
-    for text in shortened(each for each in facts.hazards if each.severity is not Severity.ACCEPTED):
-        say(text)
-    print(_json(facts) if options.json else f"{options.until}: {detail}")
-    return DONE
+        facts, detail = await wait_with_checks(
+            read, options.until, options.timeout, say, IF_UNKNOWN, judges_all_stages=options.json
+        )
+        if facts is None:
+            say(f"{options.until} was not done within {options.timeout:g} s: {detail}")
+            return CHECK_FAILED
+        for text in shortened(each for each in facts.hazards if each.severity is not Severity.ACCEPTED):
+            say(text)
+        print(_json(facts) if options.json else f"{options.until}: {detail}")
+        return DONE
 
 
 @asynccontextmanager
