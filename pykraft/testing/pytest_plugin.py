@@ -535,9 +535,10 @@ def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Excuse the rules that had not fired before a skip, for which pytest does not call the hook above."""
+    """Excuse the rules that had not fired before a skip or `pytest.xfail()`, for which the hook above is not called."""
     is_subtest = hasattr(report, "context")  # The test goes on after a skipped subtest.
-    if report.skipped and not is_subtest and not hasattr(report, "wasxfail") and (watching := _loaded()):
+    has_failed_as_marked = hasattr(report, "wasxfail") and not hasattr(report, _CALLED_XFAIL)
+    if report.skipped and not is_subtest and not has_failed_as_marked and (watching := _loaded()):
         watching.excuse_unfired_rules(with_shared=False)
 
 
@@ -549,6 +550,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     """
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
+    if call.excinfo is not None and isinstance(call.excinfo.value, pytest.xfail.Exception):
+        vars(report)[_CALLED_XFAIL] = True
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.when == "call" and not report.skipped and any(mark.name in _FIXTURES for mark in item.own_markers):
@@ -588,6 +591,7 @@ _READ_MARKS: Final = pytest.StashKey[set[str]]()
 """The stash key for the marks that a test's fixtures have read, including dynamically requested fixtures."""
 _HAS_FAILED_SET_UP: Final = pytest.StashKey[bool]()
 _UNUSED_MARKS: Final = "pykraft_unused_marks"
+_CALLED_XFAIL: Final = "pykraft_called_xfail"
 _AVOIDED: Final = "pykraft_avoided_problems"
 _FIXTURES: Final = (
     *MARKS,

@@ -352,3 +352,30 @@ def test_last(c):
 """,
     )
     assert "= 2 passed, 2 skipped in " in printed
+
+
+@pytest.mark.integration
+@pytest.mark.skipif(pytest.version_tuple < (9,), reason="subtests came with pytest 9")
+def test_a_call_of_xfail_excuses_an_unfired_rule_but_a_failure_or_a_skipped_subtest_does_not(tmp_path):
+    printed = run(
+        tmp_path,
+        """
+import pytest
+
+def test_called(kraft_controller):
+    kraft_controller.on("CreateTopics", drop=True)
+    pytest.xfail("not yet")
+
+@pytest.mark.xfail(raises=KeyError)
+def test_marked(kraft_controller):
+    kraft_controller.on("CreateTopics", drop=True)
+    raise KeyError
+
+def test_subtest(kraft_controller, subtests):
+    kraft_controller.on("CreateTopics", drop=True)
+    with subtests.test():
+        pytest.skip("not here")
+""",
+    )
+    errors = [name for name in ("called", "marked", "subtest") if f"ERROR at teardown of test_{name}" in printed]
+    assert errors == ["marked", "subtest"], printed
