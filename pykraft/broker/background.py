@@ -26,8 +26,15 @@ class BackgroundLoop:
         self._error: BaseException | None = None
         self._ready = threading.Event()
         self._thread = NodeThread(name, self._run)
-        self._thread.start()
-        self._ready.wait()
+        self._is_abandoned = False
+        try:
+            self._thread.start()
+            self._ready.wait()
+        except BaseException:  # After Ctrl-C or a test's timeout here, the caller has no loop that it could close.
+            self._is_abandoned = True
+            if self._ready.is_set():
+                self.close()
+            raise
 
     def _run(self) -> None:
         try:
@@ -41,7 +48,8 @@ class BackgroundLoop:
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             self._ready.set()
-            await trio.sleep_forever()
+            if not self._is_abandoned:
+                await trio.sleep_forever()
 
     def start(self, *tasks: Callable[..., Awaitable[object]]) -> None:
         """Start tasks; return when each has reported that it has started, as with `trio.Nursery.start`."""
