@@ -178,7 +178,7 @@ class Parser(argparse.ArgumentParser):
 
     def _check_value(self, action: argparse.Action, value: Any) -> None:
         if action.choices is not None and value not in action.choices:
-            raise usage_advice.invalid_choice(self, action, str(value))
+            raise usage_advice.invalid_choice(self, action, str(value), self.words)
 
     def _get_option_tuples(self, option_string: str) -> Any:
         matches = super()._get_option_tuples(option_string)

@@ -73,9 +73,14 @@ def _commands(parser: argparse.ArgumentParser) -> list[str]:
     return [name for each in parser._actions if isinstance(each, argparse._SubParsersAction) for name in each.choices]
 
 
-def invalid_choice(parser: argparse.ArgumentParser, action: argparse.Action, value: str) -> argparse.ArgumentError:
-    """Return the error for a value, or a subcommand, that is not among the choices."""
+def invalid_choice(
+    parser: argparse.ArgumentParser, action: argparse.Action, value: str, words: Sequence[str]
+) -> argparse.ArgumentError:
+    """Return the error for a value, or a subcommand, that is not among the choices. `words` are all arguments."""
     choices = list(map(str, action.choices or ()))
+    if value == "help" and isinstance(action, argparse._SubParsersAction):
+        command = [word for word in words if word in choices][:1]
+        return CompleteError(action, f"invalid choice: 'help'; run `{' '.join([parser.prog, *command])} --help`")
     meant = nearest(value, choices)
     hint = f"did you mean {meant!r}?" if meant else _about_commas(action, value) or f"choose from {', '.join(choices)}"
     return CompleteError(action, f"invalid choice: {value!r}; {_ELSEWHERE.get((parser.prog, value), hint)}")

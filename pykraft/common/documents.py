@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import tomllib
+import unicodedata
 from array import array
 from collections.abc import Callable
 from itertools import accumulate
@@ -111,13 +112,25 @@ def decode_toml(text: str) -> dict[str, Any]:
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise DocumentError(f"{_reason(error)}; the format is TOML") from None
+        raise DocumentError(f"{_reason(error)}{_about_invisible(text, error)}; the format is TOML") from None
     except RecursionError:
         raise DocumentLimitError(_TOO_DEEP) from None
     except ValueError:  # int() has a higher limit of its own.
         raise DocumentLimitError(_TOO_LONG) from None
     _check_value(document, 1)
     return document
+
+
+def _about_invisible(text: str, error: tomllib.TOMLDecodeError) -> str:
+    """Return a clause that names the character at an error's position if an editor would not show it, else ""."""
+    if (position := re.search(r"line (\d+), column (\d+)\)$", str(error))) is None:
+        return ""
+    line, column = map(int, position.groups())
+    character = text.split("\n")[line - 1][column - 1 : column]
+    if character.isascii() or character.isprintable():
+        return ""
+    name = f"U+{ord(character):04X} {unicodedata.name(character, '')}".rstrip()
+    return f"; remove the invisible character {name} there"
 
 
 def _check_value(value: object, depth: int) -> None:

@@ -85,3 +85,10 @@ def test_damaged_documents_raise_only_document_error():
             except DocumentError:
                 refused += 1
     assert 300 < refused < 1_000
+
+
+@pytest.mark.parametrize(("line", "is_named"), [("b =\xa01", True), ("b = é", False), ("b =", False)])
+def test_a_toml_error_names_only_an_invisible_character_at_its_position(line, is_named):
+    with pytest.raises(DocumentError) as raised:
+        decode_toml(f'a = "\xa0"\r\n{line}\r\n')
+    assert ("invisible" in str(raised.value), "U+00A0 NO-BREAK SPACE" in str(raised.value)) == (is_named, is_named)
