@@ -12,8 +12,8 @@ A Produce request takes this way:
    later applies compaction and retention.
 3. Each follower's `replication.replica_fetcher` copies the batch with Fetch, which raises the high watermark. The
    leader's `replication.fetch_session` looks only at the partitions that have changed.
-4. With acks=all, the response waits in `purgatory` for the high watermark. If a follower lags, `replication.isr` sends
-   AlterPartition, and the controller shrinks the ISR.
+4. With acks=all, the response waits in `purgatory` for the high watermark. If a follower lags,
+   `replication.replica_reports` sends AlterPartition, and the controller shrinks the ISR.
 
 `groups` has the classic groups and those of KIP-848, and `transactions` the transaction coordinator. Both keep their
 state in internal topics, through the shards, writes and timers of `coordinator`. `client_quotas` throttles clients, and

@@ -17,8 +17,9 @@ These invariants hold:
 * An operation does no IO, reads no clock and does not change the image. A long one yields in `time_slices`, after which
   the metadata may have changed.
 * The checks, their order and their `errors` are those of the Kafka source that each module names.
-* A difference between Kafka's releases is a named property in `releases`. A deliberate difference from Kafka during a
-  migration is an entry of `migration_differences`.
+* A difference between Kafka's releases is a named property in `releases`. The exception is `configs.kafka_checks`,
+  which compares releases directly.
+* A deliberate difference from Kafka during a migration is an entry of `migration_differences`.
 
 Read `result`, `topics` and `partition_change` first.
 """

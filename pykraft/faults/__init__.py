@@ -9,7 +9,8 @@
 
 These invariants hold:
 
-* A rule acts only at the gate, so the code behind the gate knows of no rule.
+* Only the gate matches rules. It also applies their faults, except that it hands an error for a broker's request to
+  the broker. A handler with `injects=True` applies that error itself, for example to only one partition.
 * A kind of rule has the same name and options in Python, HTTP and TOML.
 
 Read `rule`, `requests` and `kinds` first.

@@ -102,6 +102,8 @@ def _clean(
         end_offset = log.end_offset
         removed += brokers.call(_count_records, log, end_offset)
         running = steps(partition, now_ms)
+        # Each step is a call of its own, so that the brokers serve requests in between. A step yields None, and `next`
+        # returns True after the last one.
         while brokers.call(next, running, True) is None:
             pass
         removed -= brokers.call(_count_records, log, end_offset)

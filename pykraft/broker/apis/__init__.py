@@ -1,1 +1,4 @@
-"""The APIs that the in-memory broker serves to clients, one module each; `registry.registry` imports all of them."""
+"""The APIs that the in-memory broker serves to clients, one module each.
+
+`registry.handler` imports a module at the first request for its API.
+"""

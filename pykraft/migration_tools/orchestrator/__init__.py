@@ -16,8 +16,9 @@ until the cluster has reached its goal:
 These invariants hold:
 
 * The next step depends only on the observed state, so an interrupted run resumes where the cluster is. `last_change`
-  keeps the restart that is under way in ZooKeeper. Only `discarded_logs` is in memory, so a later run may repeat a
-  broker's further restart after the log was trimmed.
+  keeps the restart that is under way in ZooKeeper. A later run does not know what is only in memory: the runner's
+  count of attempts, the lag timers of `following_check`, and `discarded_logs`. So it may wait again, or repeat a
+  restart.
 * Every stop of a running node passes `gates`, also when it is repeated or resumed. The exception is a rollback's stop
   of controllers that do not control the cluster.
 * `lock` admits one orchestrator at a time.

@@ -119,7 +119,7 @@ class VoterChanges:
         voters = voter_changes.added(self._quorum, node, self._now_ms())
         # Without AckWhenCommitted the new voter fetches, and so commits the change, only after it has the response.
         until_appended = None if request.ack_when_committed else voters
-        await self._record(voters.control_records()[1:], writer, until_appended=until_appended)
+        await self._record(_change_records(voters), writer, until_appended=until_appended)
         log.info("Added voter %s; the voter set is %s.", node.key, voters)
         for broker_id in unsupported:
             log.warning(
@@ -132,7 +132,7 @@ class VoterChanges:
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
         voter_changes.check_key(key)
         voters = voter_changes.removed(self._quorum, key)
-        await self._record(voters.control_records()[1:], writer)
+        await self._record(_change_records(voters), writer)
         log.info("Removed voter %s; the voter set is %s.", key, voters)
 
     async def _update(self, request: UpdateRaftVoterRequestData, writer: MetadataWriter) -> None:
@@ -147,7 +147,7 @@ class VoterChanges:
             return
         voters = voter_changes.updated(self._quorum, node)
         if voters != self._quorum.voters:
-            await self._record(voters.control_records()[1:], writer)
+            await self._record(_change_records(voters), writer)
 
     def announcement(self) -> VoterRequest | None:
         """Return the request that brings this node's entry in the voter set up to date, if it needs one."""
@@ -264,3 +264,9 @@ def _node(
         {each.name: (each.host, each.port) for each in request.listeners},
         kraft_versions,
     )
+
+
+def _change_records(voters: VoterSet) -> tuple[tuple[int, bytes], ...]:
+    """Return the control records that change the voter set. The log has the KRaftVersion record already."""
+    _kraft_version, kraft_voters = voters.control_records()
+    return (kraft_voters,)

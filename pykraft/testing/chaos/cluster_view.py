@@ -65,17 +65,17 @@ def clients_view(
     absences = () if run is None else run.history.ledger.absences
     shown = [fault for fault in faults[-ROWS_MAX:] if (fault.ended_ms or math.inf) >= begun_s * 1000]
     view = ClientsView(
-        int(begun_s * 1000),
-        real_time.time() - begun_s,
-        None,
-        (),
-        (),
-        [_bar(fault_row(Cause.of(fault), begun_s, absences)) for fault in shown],
-        {},
-        groups,
-        [rows[each.key] for each, _ in partitions if each.key in rows],
-        len(partitions),
-        {each.key.topic_id: each.topic for each in everything},
+        began_ms=int(begun_s * 1000),
+        duration_s=real_time.time() - begun_s,
+        verdict=None,
+        remarks=(),
+        findings=(),
+        faults=[_bar(fault_row(Cause.of(fault), begun_s, absences)) for fault in shown],
+        rates={},
+        groups=groups,
+        partitions=[rows[each.key] for each, _ in partitions if each.key in rows],
+        partition_count=len(partitions),
+        topic_names={each.key.topic_id: each.topic for each in everything},
     )
     return view if run is None else _with_run(view, run)
 
