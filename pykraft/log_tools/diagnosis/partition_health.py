@@ -149,7 +149,7 @@ class PartitionTracker:
                             last_dropped, last_drop_ms = follower, time_ms
                             on_drop(follower, Mark(offset, time_ms))
                             break
-            if not is_plain or size < highest(topic.name, _NOT_CACHED) or leader not in was:
+            if not is_plain or size < highest(topic.name, _NOT_CACHED) or (leader not in was and leader != UNKNOWN):
                 self.add(topic, number, before, after, image, Mark(offset, time_ms))
             elif size < len(after.replicas):
                 under_replicated.setdefault((topic.id, number), (offset, time_ms))

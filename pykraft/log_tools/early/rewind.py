@@ -7,7 +7,10 @@ record, unless it can have had only one other value: a broker that is unfenced w
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass, field
+from itertools import compress
+from operator import attrgetter, itemgetter, ne
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -64,8 +67,14 @@ _BITS: Final = {name: 1 << number for number, name in enumerate(_FIELDS)}
 """A set of a partition's fields is the sum of these bits, which is quick to compare for millions of records."""
 _ALL_BITS: Final = sum(_BITS.values())
 _REPLICA_BITS: Final = sum(_BITS[name] for name in _REPLICA_LISTS)
-_NAMES_IN_RECORD: Final = {name: name for name in _FIELDS} | {"elr": "eligible_leader_replicas"}
+_USUAL_BITS: Final = _BITS["isr"] | _BITS["leader"]
 _NO_CHANGE: Final = PartitionChangeRecord()
+_VALUES: Final = attrgetter(*("eligible_leader_replicas" if name == "elr" else name for name in _FIELDS))
+_UNCHANGED: Final = _VALUES(_NO_CHANGE)
+_HEAD: Final = itemgetter(slice(CHANGE_HEAD.size))
+_TAIL: Final = itemgetter(slice(CHANGE_HEAD.size, None))
+_BULK_RECORDS: Final = 128
+"""The number of records that are skipped at once if none of them shows anything new."""
 _EARLIER_MIGRATION_STATES: Final = {
     ZkMigrationState.MIGRATION: ZkMigrationState.PRE_MIGRATION,
     ZkMigrationState.POST_MIGRATION: ZkMigrationState.MIGRATION,
@@ -116,25 +125,37 @@ class Rewind:
         self._removed_topics: set[Uuid] = set()
         self._migration_state: ZkMigrationState | None = None
         self._begins_in_transaction: bool | None = None
-        # Caches for PartitionChangeRecords, keyed by the bytes of CHANGE_HEAD and by those after it.
+        # An encoded PartitionChangeRecord has a head, which names the partition, and a tail with the changed fields.
         self._bits_by_head: dict[bytes, int] = {}
         self._bits_by_tail: dict[bytes, int] = {}
+        self._usual_heads = {_HEAD(NO_OP_VALUE)}
+        """The heads of the partitions whose ISR and leader are both noted."""
+        self._usual_tails = {_TAIL(NO_OP_VALUE)}
+        """The tails that set nothing but the ISR and the leader."""
 
     def add(self, logged: LoggedBatch, last: int) -> None:
         """Note the records of a batch up to offset `last`. Raises RecordError."""
         header, values, control_types = logged.batch
         if control_types:
             return
+        for first in range(0, len(values), _BULK_RECORDS):
+            some = values[first : first + _BULK_RECORDS]
+            if not (self._usual_heads.issuperset(map(_HEAD, some)) and self._usual_tails.issuperset(map(_TAIL, some))):
+                self._add_each(zip(range(header.base_offset + first, last + 1), some, strict=False), logged)
+
+    def _add_each(self, records: Iterable[tuple[int, bytes]], logged: LoggedBatch) -> None:
         noted, changed, size = self._bits_by_head.get, self._bits_by_tail.get, CHANGE_HEAD.size
-        for offset, value in zip(range(header.base_offset, last + 1), values, strict=False):
-            if value == NO_OP_VALUE:
+        for offset, value in records:
+            old_bits, bits = noted(value[:size]), changed(value[size:], -1)
+            if (old_bits is not None and old_bits | bits == old_bits) or value == NO_OP_VALUE:
                 continue
-            bits = noted(value[:size])
-            if bits is not None and bits | changed(value[size:], -1) == bits:
+            is_change = value[:3] in CHANGE_FRAMES
+            if is_change and bits | _USUAL_BITS == _USUAL_BITS:
+                self._change_partition(value[:size], bits, offset)
                 continue
             record: Any = decoded(value, logged.path, offset, logged.position_of(offset))
-            if value[:3] in CHANGE_FRAMES:
-                self._change_partition(record, value, offset)
+            if is_change:
+                self._change_partition(value[:size], self._bits_of(record, value[size:]), offset, record)
             else:
                 self._note_topic(record, offset)
                 self._note_broker(record)
@@ -178,26 +199,29 @@ class Rewind:
                 else:
                     states[number] = partition.first_state(states.get(number, _UNKNOWN_PARTITION))
 
-    def _change_partition(self, record: PartitionChangeRecord, value: bytes, offset: int) -> None:
-        head, tail = value[: CHANGE_HEAD.size], value[CHANGE_HEAD.size :]
-        bits = self._bits_by_tail.get(tail)
-        if bits is None:
-            if len(self._bits_by_tail) >= SHARED_MAX:
-                self._bits_by_tail.clear()
-            bits = self._bits_by_tail[tail] = sum(
-                _BITS[name]
-                for name, own in _NAMES_IN_RECORD.items()
-                if getattr(record, own) != getattr(_NO_CHANGE, own)
-            )
-            if record.leader != NO_LEADER:
-                self._serving_brokers.update((record.leader, *(record.isr or ())))
-        if record.topic_id in self._new_ids:
-            self._bits_by_head[head] = _ALL_BITS
-            return
-        key = record.topic_id, record.partition_id
-        partition = self._partitions[key]
+    def _bits_of(self, record: PartitionChangeRecord, tail: bytes) -> int:
+        """Return and cache the fields that a record sets, and note the brokers that it shows to be running."""
+        if len(self._bits_by_tail) >= SHARED_MAX:
+            self._bits_by_tail.clear()
+            self._usual_tails = {_TAIL(NO_OP_VALUE)}
+        bits = self._bits_by_tail[tail] = sum(compress(_BITS.values(), map(ne, _VALUES(record), _UNCHANGED)))
+        if bits | _USUAL_BITS == _USUAL_BITS:
+            self._usual_tails.add(tail)
+        if record.leader != NO_LEADER:
+            self._serving_brokers.update((record.leader, *(record.isr or ())))
+        return bits
+
+    def _change_partition(
+        self, head: bytes, bits: int, offset: int, record: PartitionChangeRecord = _NO_CHANGE
+    ) -> None:
+        """Note the fields that a change sets. The `record` is needed only for others than the ISR and the leader."""
+        _, number, topic_id = CHANGE_HEAD.unpack(head)
+        key = topic_id, number
+        partition = _Partition(_ALL_BITS) if topic_id in self._new_ids else self._partitions[key]
         new_bits = bits & ~partition.bits
         self._bits_by_head[head] = partition.bits = partition.bits | bits
+        if partition.bits & _USUAL_BITS == _USUAL_BITS:
+            self._usual_heads.add(head)
         if new_bits & _REPLICA_BITS:
             self._image.replicas_known_from[key] = offset
         if new_bits & _BITS["leader_recovery_state"]:
