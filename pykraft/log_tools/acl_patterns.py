@@ -19,6 +19,11 @@ _FOR_DOCUMENTATION: Final = IPv6Network("2001:db8::/32")
 _HOST_BITS: Final = 24
 
 
+def address_outside_ranges(number: int) -> str:
+    """Return the address with this number among those that lie in no pseudonym of a range."""
+    return host_text(str(_FOR_DOCUMENTATION[number]))
+
+
 class Prefixes:
     """Assigns pseudonyms to the ACL prefixes of one resource type.
 

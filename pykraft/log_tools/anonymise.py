@@ -3,6 +3,9 @@
 Each name gets one pseudonym for the whole log, numbered in order of appearance. Internal topics, listener names, and
 config values that are numbers or Kafka's keywords are kept, because the log would be useless without them. The value of
 a secret config is never kept. An ACL matches the pseudonyms of the names that it matched.
+
+A broker parses IP quotas, max.connections.per.ip.overrides and the `match` of client metrics, and skips other settings
+if that fails. So these keep their syntax, with pseudonyms for each address and pattern.
 """
 
 from __future__ import annotations
@@ -12,10 +15,15 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
 
-from pykraft.controller.authorizer import WILDCARD, AclResourceType, PatternType, address_range
+from pykraft.config.errors import ConfigError
+from pykraft.controller.authorizer import WILDCARD, AclResourceType, PatternType, address_range, host_text
+from pykraft.controller.configs.client_metrics import check_client_metrics_configs
+from pykraft.controller.configs.controller_config import parse_host_counts
+from pykraft.controller.errors import ApiError
+from pykraft.controller.releases import RELEASES
 from pykraft.controller.secrets import SECRET_FIELDS
 from pykraft.image.model import ResourceType
-from pykraft.log_tools.acl_patterns import AddressRanges, Network, Prefixes
+from pykraft.log_tools.acl_patterns import AddressRanges, Network, Prefixes, address_outside_ranges
 from pykraft.log_tools.public_values import is_public, may_be_secret
 from pykraft.protocol.message import Message
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -42,6 +50,10 @@ class Names:
 
     def __init__(self) -> None:
         self.table: dict[tuple[str, str], str] = {}
+        self.replaced_broker_configs: set[str] = set()
+        """The keys of the broker configs whose values were replaced whole, which a real broker may reject."""
+        self._resolved_hosts: set[str] = set()
+        """The hosts that a broker resolves, whose pseudonyms are therefore IP addresses, also in ACLs."""
         self._numbers: defaultdict[str, dict[str, int]] = defaultdict(dict)
         self._prefixes = defaultdict[int, Prefixes](Prefixes, {AclResourceType.TOPIC: Prefixes(INTERNAL_TOPICS)})
         self._prefixes_by_principal_type = defaultdict[str, Prefixes](lambda: Prefixes(_KEPT_USERS))
@@ -105,12 +117,40 @@ class Names:
             return name
         return self.of("user", name, self._prefixes_by_principal_type[principal_type].beginning(name))
 
-    def _host(self, host: str) -> str:
+    def _host(self, host: str, *, as_address: bool = False) -> str:
         try:
             pseudonym = self._ranges.pseudonym(address_range(host))
         except ValueError:
-            pseudonym = self._ranges.address(host, self._number("host", host))
+            number = self._number("host", host)
+            pseudonym = self._ranges.address(host, number)
+            if pseudonym is None and as_address:
+                pseudonym = address_outside_ranges(number)
         return self.of("host", host) if pseudonym is None else self._noted("host", host, pseudonym)
+
+    def _address(self, host: str) -> str:
+        """Return an IP address as the pseudonym of a host, the same for each spelling of an IPv6 address."""
+        with suppress(ValueError):
+            host = host_text(host)
+        self._resolved_hosts.add(host)
+        return self._host(host, as_address=True)
+
+    def _connection_limits(self, value: str) -> str | None:
+        """Return a list of `host:count` with pseudonyms for the hosts, or None if the value is no such list."""
+        try:
+            limits = [(host_text(host), count) for host, count in parse_host_counts(value)]
+        except (ConfigError, ValueError):
+            return None
+        return ",".join(f"{self._address(host)}:{count}" for host, count in limits)
+
+    def _client_match(self, value: str) -> str | None:
+        """Return a list of `selector=pattern` with pseudonyms for the patterns, or None for any other value."""
+        entries = [[part.strip() for part in entry.partition("=")] for entry in value.split(",")]
+        try:
+            for selector, _, pattern in entries:  # Python cannot judge Java's patterns, so any but an empty one passes.
+                check_client_metrics_configs(max(RELEASES), "any", {"match": f"{selector}={pattern and 'any'}"})
+        except ApiError:
+            return None
+        return ",".join(f"{selector}={self.of('value', pattern)}" for selector, _, pattern in entries)
 
     def _prefix(self, resource_type: int, prefix: str) -> str:
         """Return the pseudonym of an ACL prefix. The prefix of a USER resource keeps its principal type."""
@@ -158,8 +198,15 @@ class Names:
             record.resource_name = self._resource(AclResourceType.GROUP, record.resource_name)
         elif record.resource_type not in (ResourceType.BROKER, ResourceType.BROKER_LOGGER):
             record.resource_name = self.of("resource", record.resource_name)
-        if record.value is not None:
-            record.value = self.config_value(record.resource_type, record.name, record.value)
+        if record.value is None:
+            return
+        with_syntax = _VALUES_WITH_SYNTAX.get((record.resource_type, record.name))
+        value = None if with_syntax is None else with_syntax(self, record.value)
+        if value is None:
+            value = self.config_value(record.resource_type, record.name, record.value)
+            if record.resource_type == ResourceType.BROKER and value != record.value:
+                self.replaced_broker_configs.add(record.name)
+        record.value = value
 
     def _quota(self, record: Any) -> None:
         for entity in record.entity:
@@ -168,7 +215,7 @@ class Names:
             if entity.entity_type == "user":
                 entity.entity_name = self._user(entity.entity_name)
             elif entity.entity_type == "ip":
-                entity.entity_name = self._host(entity.entity_name)
+                entity.entity_name = self._address(entity.entity_name)
             else:
                 entity.entity_name = self.of(entity.entity_type, entity.entity_name)
 
@@ -176,7 +223,7 @@ class Names:
         record.resource_name = self._pattern(record.resource_type, record.pattern_type, record.resource_name)
         record.principal = self.principal(record.principal)
         if record.host != "*":
-            record.host = self._host(record.host)
+            record.host = self._host(record.host, as_address=record.host in self._resolved_hosts)
 
     def _scram(self, record: Any) -> None:
         record.name = self._user(record.name)
@@ -190,6 +237,10 @@ class Names:
             record.renewers = [self.principal(renewer) for renewer in record.renewers]
 
 
+_VALUES_WITH_SYNTAX: Final[dict[tuple[int, str], Callable[[Names, str], str | None]]] = {
+    (ResourceType.BROKER, "max.connections.per.ip.overrides"): Names._connection_limits,
+    (ResourceType.CLIENT_METRICS, "match"): Names._client_match,
+}
 _REWRITES: Final[dict[str, Callable[[Names, Any], None]]] = {
     "TopicRecord": Names._topic,
     "ClearElrRecord": Names._clear_elr,

@@ -2,6 +2,7 @@
 
 import json
 import re
+from ipaddress import ip_address, ip_network
 from itertools import product
 from random import Random
 
@@ -18,6 +19,7 @@ from pykraft.log_tools.anonymise import Names
 from pykraft.migration_tools.setting_readers import AUTHORIZER, STANDARD_AUTHORIZER
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
+from pykraft.protocol.records.client_quota_record import ClientQuotaRecord, EntityData
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
 from pykraft.protocol.records.topic_record import TopicRecord
@@ -25,6 +27,7 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from tests.support.profile import seeds
 
 LITERAL, PREFIXED = 3, 4
+OVERRIDES = "max.connections.per.ip.overrides"
 NAMES = ["zzq", "zzq.", "zzq.zzq", "zzq.zzqq", "topic-1zzq", "prefix-1.zzq", "__zzq", "__tzzq", "__transaction_state"]
 USERS = ["zzq", "zzq-1", "zzq-12", "ANzzq", "ANONYMOUS"]
 PRINCIPALS = [*(f"User:{user}" for user in USERS), "Group:zzq"]
@@ -40,6 +43,10 @@ def acl(rng, resource_type, name, pattern=LITERAL, principal="User:*", host="*",
     return AccessControlEntryRecord(
         rng.randbytes(16), resource_type, name, pattern, principal, host, operation, permission
     )
+
+
+def ip_quota(host):
+    return ClientQuotaRecord([EntityData("ip", host)], "connection_creation_rate", 5.0)
 
 
 def generated_records(rng):
@@ -58,6 +65,7 @@ def generated_records(rng):
         name = name[: rng.randint(1, len(name))] if pattern == PREFIXED else name
         principal = rng.choice(["User:*", rng.choice(PRINCIPALS)])
         records.append(acl(rng, resource_type, name, pattern, principal, rng.choice(["*", rng.choice(HOSTS + RANGES)])))
+    records += map(ip_quota, rng.sample(HOSTS, 2))
     rng.shuffle(records)
     return records
 
@@ -129,6 +137,47 @@ def test_log_edit_requires_the_pseudonyms_file_to_be_new_and_outside_the_output_
     words = [original, tmp_path / "again", "--anonymise", "--pseudonyms", tmp_path / table]
     assert main(["log", "edit", *map(str, words)]) == 2
     assert not (tmp_path / "again").exists()
+
+
+def test_addresses_in_quotas_and_connection_limits_stay_addresses_and_match_their_acls(tmp_path, capsys):
+    hosts, rng = ["10.1.2.3", "192.168.0.1", "fe80::1", "zzq.example"], Random(0)
+    records = [acl(rng, AclResourceType.TOPIC, "*", host=each) for each in ("10.0.0.0/8", *HOSTS[-2:])]
+    records += [ConfigRecord(ResourceType.BROKER, "", OVERRIDES, ", ".join(f"{each}:7" for each in hosts))]
+    _, copy = anonymised(tmp_path, [*records, *map(ip_quota, hosts)], "--pseudonyms", tmp_path / "names")
+    wide, ipv4, ipv6, limits, *quotas = (each.message for each in open_log(copy))
+    addresses = [each.entity[0].entity_name for each in quotas]
+    assert all(ip_address(each) in ip_network("2001:db8::/32") for each in addresses)
+    assert [ip_address(each) in ip_network(wide.host) for each in addresses] == [True, False, False, False]
+    assert (addresses[1:3], len({*addresses})) == ([ipv4.host, ipv6.host], 4)
+    assert limits.value == ",".join(f"{each}:7" for each in addresses)
+    lines = map(json.loads, (tmp_path / "names").read_text().splitlines())
+    assert {"kind": "host", "pseudonym": addresses[3], "name": hosts[3]} in lines
+    assert not PRIVATE.search(copy.read_bytes())
+    assert "warning" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("resource", "name", "value", "expected", "warns"),
+    [
+        ("CLIENT_METRICS", "match", r"client_id=zzq\p{L}, client_id = 7", "client_id=value-1,client_id=value-2", False),
+        ("CLIENT_METRICS", "match", "client_id=a,zzq=b", "value-1", False),
+        ("CLIENT_METRICS", "match", "client_id=(a,zzq)", "value-1", False),
+        ("CLIENT_METRICS", "match", "", "", False),
+        ("BROKER", OVERRIDES, "10.1.2.3:5,a:zzq", "value-1", True),
+        ("BROKER", OVERRIDES, "fe80::1234", "value-1", True),
+        ("BROKER", "metric.reporters", "com.zzq.Reporter", "value-1", True),
+        ("BROKER", "listener.name.a.ssl.key.password", "zzq:5", "value-1", True),
+        ("BROKER", "listener.name.a.ssl.keystore.location", "/zzq", "value-1", True),
+        ("BROKER", "message.max.bytes", "5000", "5000", False),
+    ],
+)
+def test_a_value_keeps_its_syntax_or_is_replaced_whole_with_a_warning_for_a_broker_config(
+    tmp_path, capsys, resource, name, value, expected, warns
+):
+    _, copy = anonymised(tmp_path, [ConfigRecord(ResourceType[resource], "1", name, value)], "--json")
+    assert [each.message.value for each in open_log(copy)] == [expected]
+    warning = capsys.readouterr().err
+    assert (name in warning, PRIVATE.search(warning.encode())) == (warns, None)
 
 
 def test_enumerated_config_values_are_kept_and_free_text_is_anonymised():

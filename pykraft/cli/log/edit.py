@@ -9,16 +9,21 @@ import shutil
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
 from pykraft.common.address import HostPort
+from pykraft.common.terminal import one_line
+from pykraft.common.wording import some
 from pykraft.common.written_files import naming, write_whole
 from pykraft.log.files import open_private
 from pykraft.log_tools.anonymise import Names
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.transport import NODE_ID_MAX
+
+KEYS_SHOWN_MAX: Final = 100
 
 
 def add_edit(parser: argparse.ArgumentParser) -> None:
@@ -82,6 +87,12 @@ def run_edit(options: argparse.Namespace) -> int:
         for left_out in report.left_out:
             say(f"snapshot omitted, because it cannot be rebuilt from the edited log: {left_out}")
         say(f"{report.records} records, {report.dropped} dropped, {report.changed} changed: {options.target}")
+    if names.replaced_broker_configs:
+        keys = one_line(some(sorted(names.replaced_broker_configs), KEYS_SHOWN_MAX))
+        say(
+            "warning: a real broker may reject the copy's dynamic configs or fail to start on it, because the values of"
+            f" these broker configs were replaced: {keys}"
+        )
     if report.contradiction is not None:
         say(f"warning: without the dropped records, the copy fails `pykraft log verify`: {report.contradiction.line}")
     return DONE
