@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.compiled_json import base64_text
-from pykraft.log_tools.early.notes import note_early_records
+from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.keyframes import copied_image
 from pykraft.log_tools.reader import LoggedBatch, NotALogError, Progress, StoredLog, decoded

@@ -18,7 +18,6 @@ from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, LeaderRecoveryState, PartitionRegistration, ResourceType
 from pykraft.log_tools.compiled_json import Cached
-from pykraft.log_tools.early.partial_image import UNKNOWN, UNKNOWN_ACL, UNKNOWN_TOKEN, is_partial, is_unknown
 from pykraft.log_tools.formatting import (
     BAD,
     TONES,
@@ -32,6 +31,7 @@ from pykraft.log_tools.formatting import (
     quota_text,
     resource_text,
 )
+from pykraft.log_tools.partial_image import UNKNOWN, UNKNOWN_ACL, UNKNOWN_TOKEN, is_partial, is_unknown
 from pykraft.log_tools.playback import Step
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 

@@ -14,10 +14,10 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.log.errors import LogError
 from pykraft.log_tools.changes import FIRST_SEEN, Change, changes, changes_of, partition_change
-from pykraft.log_tools.early.notes import note_early_records
-from pykraft.log_tools.early.partial_image import UNKNOWN, PartialImage
+from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.early.stretches import stretches_before
 from pykraft.log_tools.formatting import BAD
+from pykraft.log_tools.partial_image import UNKNOWN, PartialImage
 from pykraft.log_tools.playback import Batches, Entry, Playback, Step
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.reader import Progress, StoredLog

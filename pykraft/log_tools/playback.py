@@ -26,7 +26,7 @@ from pykraft.log.batch import Batch, ControlRecordType
 from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
 from pykraft.log.errors import CorruptLogError
 from pykraft.log.joined import Joined
-from pykraft.log_tools.early.notes import snapshot_point
+from pykraft.log_tools.completeness import snapshot_point
 from pykraft.log_tools.errors import EARLY_REMEDY
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.points import NEVER, Window

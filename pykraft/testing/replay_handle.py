@@ -24,7 +24,7 @@ from pykraft.journal.journal import Journal
 from pykraft.lab.ports import free_port
 from pykraft.log_tools import lookup
 from pykraft.log_tools.changes import Change
-from pykraft.log_tools.early.notes import note_fetched_start
+from pykraft.log_tools.completeness import note_fetched_start
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.reader import Point, StoredLog

@@ -16,12 +16,12 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.log.errors import LogError
+from pykraft.log_tools.completeness import early_records_note
 from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.diagnosis.quorum import QuorumView
 from pykraft.log_tools.diagnosis.report import completed, diagnosis_of
 from pykraft.log_tools.diagnosis.silences import Silences
 from pykraft.log_tools.diagnosis.tracking import Tracking
-from pykraft.log_tools.early.notes import early_records_note
 from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History, Series
 from pykraft.log_tools.playback import Entry, Step

@@ -14,7 +14,7 @@ from pykraft.client.live_log import LiveLog
 from pykraft.client.log_copy import LogCopy
 from pykraft.common.terminal import one_line
 from pykraft.log_tools.archives import private_directory
-from pykraft.log_tools.early.notes import note_fetched_start
+from pykraft.log_tools.completeness import note_fetched_start
 from pykraft.log_tools.reader import StoredLog
 
 

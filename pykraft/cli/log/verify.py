@@ -8,7 +8,7 @@ from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.progress import Bar
 from pykraft.common.wording import counted
-from pykraft.log_tools.early.notes import note_early_records
+from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.text.source import require_binary
 from pykraft.log_tools.verify import Verifier

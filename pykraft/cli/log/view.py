@@ -15,7 +15,7 @@ from pykraft.cli.log.live import fetched
 from pykraft.cli.progress import Bar
 from pykraft.cli.view import export_page, show_page, view_options
 from pykraft.client.live_log import LiveLog
-from pykraft.log_tools.early.notes import note_early_records
+from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.log_tools.reader import StoredLog
 from pykraft.ui.cluster_page import ClusterPage

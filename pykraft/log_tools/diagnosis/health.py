@@ -15,7 +15,7 @@ from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
 from pykraft.log_tools.diagnosis.partition_health import PartitionTracker
 from pykraft.log_tools.diagnosis.problems import Mark, Subject
 from pykraft.log_tools.diagnosis.quorum_health import QuorumTracker
-from pykraft.log_tools.early.partial_image import UNKNOWN, UNKNOWN_INCARNATION, PartialImage
+from pykraft.log_tools.partial_image import UNKNOWN, UNKNOWN_INCARNATION, PartialImage
 from pykraft.log_tools.playback import Entry, Step
 from pykraft.raft.voter_set import VoterSet
 

@@ -13,7 +13,7 @@ from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log_tools.changes import is_recovery, is_unclean
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsrSettings
 from pykraft.log_tools.diagnosis.problems import Mark, Repeats, repeated
-from pykraft.log_tools.early.partial_image import UNKNOWN, PartialImage
+from pykraft.log_tools.partial_image import UNKNOWN, PartialImage
 from pykraft.protocol.uuids import Uuid
 
 _NOT_CACHED: Final = 2**31

@@ -14,8 +14,8 @@ from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
 from pykraft.log_tools.diagnosis.partition_health import Departure, PartitionHealth
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS, allows_unclean_elections
-from pykraft.log_tools.early.partial_image import UNKNOWN
 from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, duration
+from pykraft.log_tools.partial_image import UNKNOWN
 
 _UNCLEAN_ELECTION: Final = "`kafka-leader-election --election-type unclean`"
 _AFTER_A_LOSS: Final = "Check consumers for offset resets, and produce the lost messages again."

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from pykraft.common.wording import counted
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER
+from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.diagnosis.brokers import broker_problems
 from pykraft.log_tools.diagnosis.health import HealthTracker, Moment
 from pykraft.log_tools.diagnosis.partitions import assumption, partition_problems
@@ -17,7 +18,6 @@ from pykraft.log_tools.diagnosis.quorum import QuorumView, known_voters, quorum_
 from pykraft.log_tools.diagnosis.risks import broker_risks, cluster_risks, open_transaction, topic_risks
 from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
 from pykraft.log_tools.diagnosis.tracking import Tracking
-from pykraft.log_tools.early.notes import note_early_records
 from pykraft.log_tools.history import unknown_topic
 from pykraft.log_tools.playback import Playback
 from pykraft.log_tools.points import NEVER, Window

@@ -33,7 +33,7 @@ from pykraft.image.partition_merge import SHARED_MAX, shared
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.changes import RECOVERY_EPOCH_STEP
-from pykraft.log_tools.early.partial_image import (
+from pykraft.log_tools.partial_image import (
     UNKNOWN,
     UNKNOWN_ACL,
     UNKNOWN_INCARNATION,

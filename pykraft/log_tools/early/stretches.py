@@ -8,9 +8,9 @@ from typing import Final
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.errors import CorruptLogError
-from pykraft.log_tools.early.partial_image import PartialImage
 from pykraft.log_tools.early.rewind import Rewind
 from pykraft.log_tools.errors import RecordError, warn_once
+from pykraft.log_tools.partial_image import PartialImage
 from pykraft.log_tools.playback import Entry, RecordPlayer, Watch
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import BatchLocation, Progress, Replay, StoredLog

@@ -12,7 +12,7 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.log.batch import Batch, read_header
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, RUN_BATCHES_MAX, run_length
 from pykraft.log_tools.changes import Change
-from pykraft.log_tools.early.notes import note_early_records
+from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.errors import NotALogError, PointError
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.points import Window
