@@ -72,6 +72,8 @@ SESSION_S: Final = 9.0
 """Kafka's default of broker.session.timeout.ms."""
 HISTORY_SEED: Final = 0
 RETRY_S: Final = 0.05
+ELECTIONS_MAX: Final = 3
+"""How many elections in a row may interrupt one action of the generated histories."""
 BROKER_IDS: Final = range(1_000_000, 2_000_000_000)
 """The range of the broker ids of a run, far above the ids of real brokers."""
 _UNREGISTERED: Final = (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED)
@@ -440,6 +442,28 @@ class Controller:
             with suppress(FailedError):
                 await self.connect()
 
+    async def follow_election(self) -> bool:
+        """Return whether the leader has changed, and if so wait for an active controller. Raises FailedError."""
+        if await self._has_same_leader():
+            return False
+        await self.follow_leader()
+        return True
+
+    async def across_elections(self, action: Callable[[], Awaitable[T]]) -> T:
+        """Run an action. If it fails, wait for an active controller and try again, and again after each election.
+
+        Raises FailedError if no controller is active in time, and otherwise the action's last error.
+        """
+        for attempt in range(ELECTIONS_MAX):
+            try:
+                return await action()
+            except (FailedError, NodeRequestError, OSError):
+                if attempt == 0:
+                    await self.follow_leader()
+                elif not await self.follow_election():
+                    raise
+        return await action()
+
     async def follow_leader(self) -> None:
         """Wait for an active controller, and test that one from now on. Raises FailedError."""
         got = "no leader"
@@ -635,11 +659,21 @@ class Controller:
         """Send a clean-up request when the case ends."""
         self._last_requests.append(request)
 
-    async def remove_created(self) -> None:
-        """Remove what the case has created. Leftovers are harmless, because their ids and names are not reused."""
+    async def remove_created(self, *, follows_elections: bool = False) -> None:
+        """Remove what the case has created. Leftovers are harmless, because their ids and names are not reused.
+
+        With `follows_elections`, the next leader gets the same requests if the leader has changed meanwhile. That
+        raises FailedError if there is no next leader.
+        """
         requests, self._last_requests = self._last_requests, []
         topics, self._topics = self._topics, []
         brokers, self._brokers = self._brokers, []
+        for _ in range(ELECTIONS_MAX):
+            await self._remove(requests, topics, brokers)
+            if not (follows_elections and await self.follow_election()):
+                return
+
+    async def _remove(self, requests: Sequence[Message], topics: Sequence[str], brokers: Sequence[Broker]) -> None:
         await concurrently(*(partial(self._clean_up, request) for request in requests))
         removals = [partial(self._remove_broker, broker) for broker in brokers if broker.epoch >= 0]
         if topics:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 
+from pykraft.conformance.case import FailedError
 from pykraft.conformance.controller.histories.generator.access import PATTERNS_SINCE_VERSION, QUOTAS
 from pykraft.conformance.controller.histories.generator.configs import VALUES
 from pykraft.conformance.controller.histories.generator.history import History, Resources
@@ -66,6 +68,8 @@ async def clean_up(client: Controller, own: Resources, sent_apis: Collection[int
     for request in _removals(own, sent_apis):
         if request.API_KEY != ApiKey.DELETE_ACLS or client.versions.latest_usable(request.API_KEY):
             client.send_at_end(request)
-    await client.remove_created()
+    with suppress(FailedError):  # The run fails later if the controller stays away.
+        await client.remove_created(follows_elections=True)
     client.delete_at_end(*own.all_topics)
-    await client.remove_created()
+    with suppress(FailedError):
+        await client.remove_created(follows_elections=True)

@@ -86,11 +86,7 @@ class Shared:
 
     async def read_log(self) -> list[Message]:
         """Return the new records, from a new leader if necessary. Raises FailedError, SkippedError, OSError."""
-        try:
-            records = await self.controller.log.read()
-        except (FailedError, OSError):
-            await self.controller.follow_leader()
-            records = await self.controller.log.read()
+        records = await self.controller.across_elections(self.controller.log.read)
         return [each.message for each in records]
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import trio
@@ -92,7 +93,10 @@ class _Round:
     async def _run_history(self, name: str) -> None:
         """Give a history its own client, broker ids and names, play it, and clean up even after a cancellation."""
         controller = self._shared.controller
-        client = await Controller.find(replace(controller.settings, seed=controller.random.getrandbits(64)))
+        seed = controller.random.getrandbits(64)
+        settings = replace(controller.settings, seed=seed, cluster_id=self._shared.cluster_id)
+        await controller.follow_election()
+        client = await controller.across_elections(partial(Controller.find, settings))
         async with client.case():
             brokers = [await client.broker() for _ in range(BROKERS)]
             unknown_id = brokers[0].id // ID_BLOCK * ID_BLOCK
@@ -146,6 +150,7 @@ class _Round:
         shared = self._shared
         try:
             if self._waiting:
+                await shared.controller.follow_election()
                 await force_election(shared.controller)
                 shared.shutdowns.forget(shared.controller.log.image.brokers)
                 await concurrently(*(each.client.follow_leader for each in self._waiting))
@@ -169,8 +174,10 @@ def _histories_to_repeat(suspected: Sequence[Finding], *, is_first_attempt: bool
 
 async def run_histories(controller: Controller) -> Outcome:
     """Run every history against a controller. Raises FailedError, SkippedError, OSError if none can begin."""
-    shared = Shared(controller, await controller.cluster_id(), await session_s(controller))
-    await controller.log.read()
+    await controller.follow_election()
+    cluster_id = await controller.cluster_id()
+    shared = Shared(controller, cluster_id, await controller.across_elections(partial(session_s, controller)))
+    await shared.read_log()
     outcome, fails_over = shared.outcome, controller.settings.histories_fail_over
     suspected = outcome.confirm(await _Round(shared, list(OPENINGS), fails_over=fails_over).run(RUN_S_MAX / 2))
     interruption, refusals = outcome.interruption, dict(outcome.refusals)
@@ -187,6 +194,10 @@ async def run_histories(controller: Controller) -> Outcome:
         suspected = outcome.confirm(suspected, repeated)
         outcome.repetition_error = outcome.repetition_error or outcome.interruption
     outcome.interruption = interruption or outcome.repetition_error
+    try:
+        await controller.follow_election()  # One during the last clean-up would otherwise fail the next group.
+    except FailedError as error:
+        outcome.interruption = error
     outcome.refusals |= refusals
     probable = [each for each in (*suspected, *repeated) if not each.is_doubtful]
     for finding in (*probable, *suspected):
