@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from pykraft.conformance.report import Ability, Result, Verdict, reason
 
 
@@ -65,7 +67,7 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
     "migrate from ZooKeeper": (
         _cases("C-MIG", 6, 7, 14, 17, 27, 35, 37, 40, 53),
         _cases("C-MIG", 1, 3, 4, *range(8, 13), 15, 16, *range(18, 26), *range(28, 34))
-        + _cases("C-MIG", 36, 38, 39, *range(41, 50), 52, *range(54, 59)),
+        + _cases("C-MIG", 36, 38, 39, *range(41, 50), 52, *range(54, 60)),
     ),
     "migrate ACLs": ("C-MIG-21 C-MIG-45", "C-MIG-46"),
     "register": ("B-REG-01 B-REG-05 Z-REG-01", _cases("B-REG", 2, 3, 4, 6, 9) + _cases("B-CON", 1, 7)),
@@ -75,15 +77,18 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
         _cases("B-FET", 1, 4, 5, 8, 9, 13, 16) + _cases("B-BAT", 7, 8) + _cases("B-APP", 6, 9),
     ),
     "load a snapshot": ("B-SNP-02", _cases("B-SNP", 3, 4)),
-    "lead a partition": ("B-APP-01 Z-LSR-01", _cases("Z-LSR", 3, 5, 7, 8) + "Z-REG-02 B-APP-03"),
-    "follow a partition leader": ("B-APP-02 Z-LSR-02", ""),
+    "lead a partition": (
+        "B-APP-01 Z-LSR-01",
+        _cases("Z-LSR", 3, 5, 7, 8, 9, 12) + _cases("B-APP", 3, 12, 13) + "Z-REG-02 Z-STP-11 Z-STP-12",
+    ),
+    "follow a partition leader": ("B-APP-02 Z-LSR-02", "Z-LSR-11"),
     "shrink an ISR": ("B-ISR-02", _cases("B-ISR", 3, 6)),
     "expand an ISR": ("B-ISR-01", _cases("B-ISR", 4, 6, 8)),
     "send AlterPartition": ("Z-STP-06", ""),
     "forward requests": ("B-FWD-01 Z-UMR-01", "B-FWD-03 Z-REG-03"),
     "give out producer ids": ("B-PID-02 Z-STP-08", _cases("B-PID", 1, 3)),
     "survive a controller failover": ("B-LDR-01", _cases("B-LDR", 2, 3, 4, 5)),
-    "shut down cleanly": ("B-SHD-03 Z-STP-09", "B-SHD-01 B-SHD-05 Z-STP-07"),
+    "shut down cleanly": ("B-SHD-03 Z-STP-09", "B-SHD-01 B-SHD-05 B-SHD-07 Z-STP-07 Z-STP-15"),
 }
 """Maps each ability in a report, such as "serve snapshots", to the ids of its main and its secondary cases.
 
@@ -114,7 +119,10 @@ def abilities(results: Sequence[Result]) -> list[Ability]:
 
     An ability is left out if none of its main cases has a result.
     """
-    by_id, found = {each.id: each for each in results}, []
+    by_id = {
+        each.id: replace(each, verdict=Verdict.PASS) if each.passed_but_listed is True else each for each in results
+    }
+    found = []
     for name, ids in ABILITIES.items():
         proofs, details = ([by_id[id_] for id_ in each.split() if id_ in by_id] for each in ids)
         cases = [each.id for each in (*proofs, *details)]

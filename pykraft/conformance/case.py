@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 import trio
+from msgspec import structs
 
 from pykraft.common.wording import listed
 from pykraft.conformance.needs import Need, parse_needs
@@ -127,6 +128,20 @@ def own_check() -> Iterator[None]:
         yield
     except FailedError as failure:
         failure.step = None
+        raise
+
+
+@contextmanager
+def labelled(label: str) -> Iterator[None]:
+    """Begin each row of a failure in the block with `label`, which says what part of a rule the block checks.
+
+    The failure is then specific to that part, so it shares no cause with other cases.
+    """
+    try:
+        yield
+    except FailedError as failure:
+        failure.rows = [structs.replace(row, part=", ".join(filter(None, (label, row.part)))) for row in failure.rows]
+        failure.cause = None
         raise
 
 

@@ -25,7 +25,7 @@ from pykraft.journal.secrets import blank_response
 from pykraft.protocol.errors import ProtocolError
 from pykraft.transport import KafkaRequest
 
-SUITE: Final = "8"
+SUITE: Final = "9"
 """The version of the cases. It changes when a case checks something else than before."""
 FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
@@ -99,6 +99,8 @@ class Result(msgspec.Struct):
     """The time of the last frame before the check failed. Later frames belong to the clean-up."""
     wire_is_cut: bool | msgspec.UnsetType = msgspec.UNSET
     """True if `wire` has only the first 64 KiB of the case's traffic."""
+    passed_but_listed: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if the case has passed, and is a failure or a warning only because the known failures still list it."""
     sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
     """The shortest sequence of requests that shows a difference of an endpoint."""
     seen: str | msgspec.UnsetType = msgspec.UNSET

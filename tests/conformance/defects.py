@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from pykraft.broker.apis.init_producer_id import ProducerIds
 from pykraft.common.address import HostPort
 from pykraft.conformance.wire import framed
-from pykraft.gate import NoResponseError
+from pykraft.conformance.zk_broker.target import COMMANDS
+from pykraft.gate import Gate, NoResponseError
 from pykraft.journal.request import Request
 from pykraft.lab.ports import is_open
 from pykraft.protocol.api import ApiKey
@@ -32,6 +33,7 @@ class Defect:
         self.changes = 0
         self._apply, self._quiet_s, self._exits = getattr(self, name), quiet_s, exits
         self._wanted_shutdown = False
+        self._assignments = []
 
     def begin_incarnation(self, broker, voters):
         self._broker, self._clients = broker, broker.serve_clients()
@@ -114,6 +116,72 @@ class Defect:
             for key in list(self._clients.replicas.partitions):
                 self._clients.replicas.remove(key)
         return await deliver(request.sent)
+
+    async def keeps_leading(self, request, deliver):
+        self._ignore_states(lambda replica, _: replica.is_leader)
+        return await deliver(request.sent)
+
+    async def keeps_leading_in_shutdown(self, request, deliver):
+        """KAFKA-14296."""
+        self._ignore_states(lambda *_: self._clients.lifecycle.is_shutting_down)
+        return await deliver(request.sent)
+
+    async def keeps_fetching(self, request, deliver):
+        replicas = self._clients.replicas
+        replicas._fetch_settings = replicas._fetch_settings._replace(wait_ms=5, idle_wait_ms=5, backoff_s_max=0.005)
+        self._ignore_states(lambda replica, _: not replica.is_leader)
+        return await deliver(request.sent)
+
+    async def ignores_epochs_of_the_same_leader(self, request, deliver):
+        self._ignore_states(lambda replica, state: replica.state.leader == state.leader)
+        return await deliver(request.sent)
+
+    async def leaves_producers_waiting(self, request, deliver):
+        """KAFKA-9198: the removal of a replica does not end the Produce requests that wait for it."""
+
+        def is_hosted(topic):
+            return any(replica.topic == topic.name for replica in self._clients.replicas.partitions.values())
+
+        self._clients.listener.gate = Gate(self)
+        topics = list(filter(is_hosted, request.message.topic_data)) if request.api == "Produce" else []
+        response = await deliver(request.sent)
+        if not all(map(is_hosted, topics)):
+            self.changes += 1
+            await trio.sleep(request.message.timeout_ms / 1000)
+        return response
+
+    async def rejects_newer_broker_epochs(self, request, deliver):
+        """KAFKA-9839."""
+        if request.header.request_api_key in COMMANDS and request.message.broker_epoch > self._broker.epoch > 0:
+            self.changes += 1
+            request.message.broker_epoch = 0
+            return await deliver(replace(request.sent, frame=encode_request(request.header, request.message)))
+        return await deliver(request.sent)
+
+    async def repeats_assignments(self, request, deliver):
+        """KAFKA-17190: each AssignReplicasToDirs also has the replicas of earlier ones that have failed."""
+        if request.api != "AssignReplicasToDirs":
+            return await deliver(request.sent)
+        self.changes += 1
+        self._assignments += request.message.directories
+        request.message.directories = self._assignments
+        request.answer = await deliver(replace(request.sent, frame=encode_request(request.header, request.message)))
+        if not request.errors:
+            self._assignments = []
+        return request.answer
+
+    def _ignore_states(self, is_ignored):
+        """Make the broker's replicas ignore each new leader epoch for which `is_ignored(replica, state)` holds."""
+        replicas = self._clients.replicas
+
+        def update(key, topic, state, *config):
+            replica = replicas.partitions.get(key)
+            if replica and 0 <= replica.state.leader_epoch < state.leader_epoch and is_ignored(replica, state):
+                self.changes += 1
+                return replica
+            return type(replicas).update(replicas, key, topic, state, *config)
+
+        replicas.update = update
 
     async def _timed(self, request, deliver):
         """Deliver a request and return its response, tracking consecutive slow heartbeats in `_late_s`.

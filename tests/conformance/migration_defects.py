@@ -108,6 +108,15 @@ def sends_all_once():
     return _around(propagator.Propagator, "full", once)
 
 
+def skips_stopping_brokers():
+    def add_unless_stopping(add, batch, broker_id, request):
+        is_stopping = batch._image.brokers[broker_id].in_controlled_shutdown
+        if not (is_stopping and isinstance(request, propagator.LeaderAndIsrRequestData)):
+            add(batch, broker_id, request)
+
+    return _around(propagator._Batch, "add", add_unless_stopping)
+
+
 def lists_no_kraft_brokers():
     return _around(
         propagator, "is_live", lambda is_live, image, broker: broker.is_migrating_zk_broker and is_live(image, broker)

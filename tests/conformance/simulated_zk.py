@@ -215,7 +215,7 @@ class ZkModeApis:
         if key in self.replicas and state.leader_epoch < self.replicas[key].state.leader_epoch:
             return ErrorCode.STALE_CONTROLLER_EPOCH
         self._manager.update(key, topic, state)  # type: ignore[arg-type]  # it has the same fields
-        self._manager.changed.notify()
+        self._manager.release_held([key])
         return ErrorCode.NONE
 
     async def _stop_replica(self, request: StopReplicaRequestData, version: int) -> StopReplicaResponseData:
@@ -237,4 +237,6 @@ class ZkModeApis:
             return ErrorCode.FENCED_LEADER_EPOCH
         if state.delete_partition:
             self._manager.remove(key)
+        else:
+            self._manager.hold([key])
         return ErrorCode.NONE

@@ -315,7 +315,7 @@ def test_the_rerun_hint_for_a_failed_migration_case_says_that_zookeeper_must_be_
 
 def test_no_election_is_forced_for_a_case_that_is_not_selected():
     zookeeper = FakeZooKeeper()
-    with migrating(zookeeper, RELEASE) as c:
+    with only_steps([case.id for case in GROUP if case.deposes]), migrating(zookeeper, RELEASE) as c:
         (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-06"], RESPONSE_TIMEOUT_S)
         assert (result.verdict, [each for each in c.journal if each.api == "Vote"]) == (Verdict.PASS, [])
 

@@ -8,6 +8,7 @@ import pytest
 from pykraft.cli.completion import load_all
 from pykraft.cli.conformance.common import selection
 from pykraft.cli.main import make_parser
+from pykraft.conformance.broker.lost_roles import TABLE
 from pykraft.conformance.case import Group
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.commands import command
@@ -34,6 +35,10 @@ def test_the_rule_pages_document_every_case_exactly_once_with_its_details():
         assert [each for each in facts if each not in texts[case.id]] == [], case.id
         [page] = (text for text in pages_now if f'id="{case.id}"' in text)
         assert command(case) in texts[case.id] or command(case).replace(case.id, "ID") + "\n" in page, case.id
+
+
+def test_each_cell_in_the_table_of_lost_roles_names_an_existing_case():
+    assert {id_ for _, *ids in TABLE for id_ in ids if id_} <= {case.id for case in CASES}
 
 
 def test_page_generation_fails_for_a_case_group_missing_from_conformance_topics_toml(monkeypatch):

@@ -9,6 +9,7 @@ under test has one of pykraft's controllers, which a case steers:
    `redirects` moves the quorum's leadership.
 3. The case checks the broker's `requests` to the controller, and what a `client` sees. `topic` creates topics and
    checks Metadata, Produce and Fetch for them, and `topic_defaults` has the topic configs on which the cases depend.
+4. `lost_roles` has the table of a broker's `duties` after it has lost a leadership or a replica, for both modes.
 
 These invariants hold:
 

@@ -6,11 +6,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+import trio
+
 from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.duties import LED
+from pykraft.conformance.broker.lost_roles import BY_THE_CONTROLLER, Loss
 from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.replicas import freeze_isrs
 from pykraft.conformance.broker.target import RETRIES, Broker, BrokerStage
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
+from pykraft.conformance.case import Group, Level, SkippedError, defect, expect, labelled, on, require, setting_up
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.messages.describe_log_dirs_request import DescribeLogDirsRequestData
 from pykraft.protocol.uuids import Uuid, uuid_to_text
@@ -112,6 +117,45 @@ async def not_controller(broker: Broker) -> None:
         partitions = await Topic.create_several(broker, [[broker.id]] * 2, [[broker.id]] * 2)
         await broker.fired(rejected, times)
         await are_assigned(broker, partitions, ids)
+
+
+@GROUP.case(
+    "B-DIR-04",
+    Level.SHOULD,
+    "the broker stops retrying AssignReplicasToDirs for a replica that it has lost",
+    rule="Once a topic is deleted, or a reassignment has removed its replica, a broker should stop retrying "
+    "AssignReplicasToDirs for that partition, because the controller will never accept it.",
+    apis="Metadata v10+",
+    source="Assignment.valid; KAFKA-17190",
+    since="3.7",
+    mutant=defect("repeats_assignments"),
+    symptom="stop retrying AssignReplicasToDirs",
+)
+async def lost_replica(broker: Broker) -> None:
+    losses = Loss.DELETION, Loss.REASSIGNMENT
+    with setting_up("taking replicas from the broker before they are assigned"):
+        ids = await serve_with_two_dirs(broker)
+        freeze_isrs(broker)
+        held = broker.on("AssignReplicasToDirs", hold=True, close=True, times=None)
+        partitions = await Topic.create_several(broker, *[[LED]] * len(losses))
+        await broker.until(lambda: held.requests or None, "AssignReplicasToDirs")
+        for loss, partition in zip(losses, partitions, strict=True):
+            await partition.shown()
+            await BY_THE_CONTROLLER[loss]([partition])
+        held.remove()
+    # Retries may back off for long, but a new assignment takes them along. The first one flushes those in flight.
+    with setting_up("assigning a further replica"):
+        await are_assigned(broker, [await Topic.create(broker)], ids)
+        latest = broker.requests.latest
+        await are_assigned(broker, [await Topic.create(broker)], ids)
+    await trio.sleep(broker.settings.quiet_s)
+    requests = broker.requests.sent("AssignReplicasToDirs", latest)
+    named = {
+        topic.topic_id for each in requests for directory in each.message.directories for topic in directory.topics
+    }
+    for loss, partition in zip(losses, partitions, strict=True):
+        with labelled(f"after {loss}, the broker has to stop retrying AssignReplicasToDirs"):
+            require(partition.id not in named, f"requests for {partition}", "no more", "further requests")
 
 
 @GROUP.case(

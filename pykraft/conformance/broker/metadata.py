@@ -9,13 +9,13 @@ from typing import Any, Final
 from pykraft.client.metadata_log import REPLICA_STATE_SINCE
 from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID, TIMEOUT_MS
 from pykraft.conformance.broker.feed import Feed
+from pykraft.conformance.broker.lost_roles import BY_THE_CONTROLLER, check_cells
 from pykraft.conformance.broker.mutants import misreads
 from pykraft.conformance.broker.records import instead_of
 from pykraft.conformance.broker.target import NODE_ID, Broker
 from pykraft.conformance.broker.topic import ALL, Topic, by_topic, delete_topics, elect, served, split
-from pykraft.conformance.case import Group, Level, expect, if_possible, on, require
+from pykraft.conformance.case import Group, Level, defect, expect, if_possible, on, require
 from pykraft.image.model import TopicPartition
-from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
@@ -90,21 +90,20 @@ async def follower(broker: Broker) -> None:
             await broker.cluster.restart_peer()  # The next leader is a new incarnation.
             continue
         for partition in moved:
-            await broker.eventually(partial(_expect_fetch, partition, leader_id))
+            await broker.eventually(partial(expect_fetch, partition, leader_id))
             await partition.expect_produce(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     await moved[-1].expect_in_each_produce_version(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     for partition in kept:
         await partition.accepts()
 
 
-async def _expect_fetch(partition: Topic, leader_id: int) -> None:
-    broker, epoch = partition.broker, (await partition.state()).leader_epoch
-    other_peer = PEER_ID if leader_id == SECOND_PEER_ID else SECOND_PEER_ID
+async def expect_fetch(partition: Topic, leader_id: int, epoch: int | None = None) -> None:
+    """Raises FailedError unless the broker has fetched from a peer in a leader epoch, by default the current one."""
+    broker, epoch = partition.broker, (await partition.state()).leader_epoch if epoch is None else epoch
     fetches = [
         request
-        for request in broker.cluster.peer_journals[leader_id]
-        if request.api == "Fetch" and _is_fetch_of(request, partition, epoch)
-        if other_peer not in (request.message.replica_id, request.message.replica_state.replica_id)
+        for request in broker.requests_to_peer(leader_id)
+        if any(entry.current_leader_epoch == epoch for entry in partition.fetched_in(request))
     ]
     require(fetches, f"requests to the new leader {leader_id}", f"a Fetch of {partition} at epoch {epoch}", "none")
     for fetch in fetches:
@@ -112,15 +111,6 @@ async def _expect_fetch(partition: Topic, leader_id: int) -> None:
             expect(fetch.message.replica_state, replica_id=broker.id, replica_epoch=broker.epoch)
         else:
             expect(fetch.message, replica_id=broker.id)
-
-
-def _is_fetch_of(fetch: Request, topic: Topic, epoch: int) -> bool:
-    return any(
-        (partition.partition, partition.current_leader_epoch) == (topic.index, epoch)
-        for each in fetch.message.topics
-        if topic.id == each.topic_id or topic.name == each.topic
-        for partition in each.partitions
-    )
 
 
 def _never_leads_again(record: Any, version: int) -> bytes:
@@ -297,6 +287,58 @@ async def no_leader(broker: Broker) -> None:
                 expect(partition.entry_in(entry), leader_id=leader_id, error_code=error)
     await broker.cluster.unfence_peer()
     await partitions[-1].shown(leader_id=PEER_ID, error_code=ErrorCode.NONE)
+
+
+GROUP.case(
+    "B-APP-12",
+    Level.MUST,
+    "a former leader refuses Fetch, and Produce after a reassignment",
+    rule="After a leader change, a broker that led the partition must refuse the Fetch of a follower, and any Fetch "
+    "with the former leader epoch. It must refuse every Fetch for a deleted topic, and every Produce and Fetch "
+    "once a reassignment has removed its replica.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    source="ReplicaManager.applyDelta; KIP-320; KAFKA-13198",
+    mutant=defect("keeps_leading"),
+    symptom="refuse a new Fetch",
+)(partial(check_cells, "B-APP-12", BY_THE_CONTROLLER))
+
+GROUP.case(
+    "B-APP-13",
+    Level.MUST,
+    "a former leader ends the Produce and Fetch requests that wait",
+    rule="When a broker loses a leadership through a leader change, a reassignment or a deletion, it must respond to "
+    "the waiting Produce and Fetch requests of that leader epoch without waiting for their timeouts. A Produce "
+    "with acks=all whose record is not replicated must get an error.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    source="ReplicaManager.applyDelta; KAFKA-9198",
+    mutant=defect("leaves_producers_waiting"),
+    symptom="fail a waiting Produce",
+)(partial(check_cells, "B-APP-13", BY_THE_CONTROLLER))
+
+GROUP.case(
+    "B-APP-14",
+    Level.SHOULD,
+    "a follower stops fetching from a former leader, and for a replica that it has lost",
+    rule="A broker should stop fetching a partition from a leader when another replica becomes the leader, when a "
+    "reassignment removes its own replica, and when the topic is deleted. "
+    "It should go on fetching its other partitions.",
+    apis="Metadata v10+",
+    source="ReplicaManager.applyDelta",
+    mutant=defect("keeps_fetching"),
+    symptom="stop fetching",
+)(partial(check_cells, "B-APP-14", BY_THE_CONTROLLER))
+
+GROUP.case(
+    "B-APP-15",
+    Level.SHOULD,
+    "a former leader stops retrying AlterPartition",
+    rule="When a broker loses a leadership through a leader change, a reassignment or a deletion, it should stop "
+    "retrying an ISR change that has failed for that partition.",
+    apis="Metadata v10+, Produce v3-12",
+    source="Partition.submitAlterPartition",
+    mutant=defect("keeps_leading"),
+    symptom="stop retrying AlterPartition",
+)(partial(check_cells, "B-APP-15", BY_THE_CONTROLLER))
 
 
 @GROUP.case(

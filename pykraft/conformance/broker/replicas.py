@@ -30,7 +30,6 @@ from pykraft.testing.async_handle import AsyncRule
 GROUP: Final = Group[Broker]("B-ISR", "ISR changes (AlterPartition)")
 
 WAITING_PRODUCER_MS: Final = 60_000
-TOPIC_IDS_FROM: Final = 2
 EPOCHS_FROM: Final = 3
 """The first version of AlterPartition with the broker epochs of ISR members. Source: AlterPartitionRequest.json."""
 
@@ -42,14 +41,8 @@ def isr_of(proposal: PartitionData) -> list[int]:
 
 def proposals(partition: Topic, after: Request) -> list[PartitionData]:
     """Return the entries for a partition in the broker's AlterPartition requests."""
-    return [
-        entry
-        for request in partition.broker.requests.sent("AlterPartition", after)
-        for topic in request.message.topics
-        if (topic.topic_id == partition.id if request.version >= TOPIC_IDS_FROM else topic.topic_name == partition.name)
-        for entry in topic.partitions
-        if entry.partition_index == partition.index
-    ]
+    requests = partition.broker.requests.sent("AlterPartition", after)
+    return [entry for request in requests for entry in partition.altered_in(request)]
 
 
 async def proposal(partition: Topic, after: Request) -> PartitionData:
@@ -89,6 +82,12 @@ def response_to(request: Request, error: ErrorCode) -> AlterPartitionResponseDat
         for each in request.message.topics
     ]
     return AlterPartitionResponseData(topics=topics)
+
+
+def freeze_isrs(broker: Broker) -> None:
+    """Fail the broker's ISR changes until the case ends, with an error after which Kafka's broker retries them."""
+    respond = partial(response_to, error=ErrorCode.UNKNOWN_SERVER_ERROR)
+    broker.on("AlterPartition", respond=respond, delay_s=RESPONSE_DELAY_S, times=None)
 
 
 async def followed(broker: Broker) -> list[Topic]:

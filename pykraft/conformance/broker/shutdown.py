@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
 
 from pykraft.conformance.broker.cluster import PEER_ID
-from pykraft.conformance.broker.target import Broker, BrokerStage
+from pykraft.conformance.broker.lost_roles import Loss, check_cells
+from pykraft.conformance.broker.target import Broker, BrokerStage, HiddenShutdown
 from pykraft.conformance.broker.topic import ALL, Topic, served
 from pykraft.conformance.case import FailedError, Group, Level, defect, expect, if_possible, on
 from pykraft.protocol.errors import ErrorCode
@@ -73,6 +76,41 @@ async def previous_epoch(broker: Broker) -> None:
     expect((await broker.restart_with_data()).message, previous_broker_epoch=-1)
 
 
+async def _begin_shutdown(partitions: Sequence[Topic]) -> None:
+    broker = partitions[0].broker
+    await broker.stop()
+    await broker.next("BrokerHeartbeat", want_shut_down=True)
+
+
+GROUP.case(
+    "B-SHD-07",
+    Level.MUST,
+    "a leader steps down during its controlled shutdown",
+    rule="When a broker loses a leadership during its controlled shutdown, it must refuse Produce, the Fetch of a "
+    "follower and any Fetch with the former leader epoch, and end such requests that wait.",
+    apis="Fetch v9-12, Produce v3-12",
+    source="ReplicaManager.applyLocalFollowersDelta; KAFKA-14296",
+    mutant=defect("keeps_leading_in_shutdown"),
+    symptom="refuse a new Produce",
+)(partial(check_cells, "B-SHD-07", {Loss.SHUTDOWN: _begin_shutdown}))
+
+
+async def stop_as_leader(broker: Broker) -> HiddenShutdown:
+    """Begin a shutdown of which the controller learns nothing, so that the broker still leads a partition.
+
+    If the previous case has left the broker in that state, it is reused, which saves a restart. Raises FailedError.
+    """
+    if broker.hidden_shutdown is None or broker.settings.process.ended:
+        await broker.serving()
+        topic = await Topic.create(broker)
+        await topic.accepts()
+        await broker.stop(is_hidden=True)
+        await broker.next("BrokerHeartbeat", want_shut_down=True)
+        broker.topic_ids.remove(topic.id)
+        broker.hidden_shutdown = HiddenShutdown(topic.name, topic.id, trio.current_time())
+    return broker.hidden_shutdown
+
+
 @GROUP.case(
     "B-SHD-01",
     Level.MUST,
@@ -85,13 +123,10 @@ async def previous_epoch(broker: Broker) -> None:
     symptom="want_shut_down",
 )
 async def controlled_shutdown(broker: Broker) -> None:
-    await broker.serving()
-    topic = await Topic.create(broker)
-    await topic.accepts()
-    leading = broker.on("BrokerHeartbeat", change_request={"want_shut_down": False}, times=None)
-    await broker.stop()
+    hidden = await stop_as_leader(broker)
+    topic = Topic(broker, hidden.topic_name, hidden.topic_id)
+    broker.topic_ids.add(topic.id)
     first = await broker.next("BrokerHeartbeat", want_shut_down=True)
-    quiet_until_s = trio.current_time() + broker.settings.quiet_s
     await broker.heartbeats(1)
     await topic.expect_produce(ErrorCode.NONE)
     for response in await topic.fetch_in_each_version():
@@ -99,9 +134,9 @@ async def controlled_shutdown(broker: Broker) -> None:
     await broker.retried("BrokerHeartbeat", error="NOT_CONTROLLER")
     await broker.retried("BrokerHeartbeat", error="REQUEST_TIMED_OUT")
     await broker.retried("BrokerHeartbeat", close=True)
-    leading.remove()  # The broker loses its partitions, and is fenced.
+    await broker.stop()  # The controller learns of the shutdown, so the broker loses its partitions and is fenced.
     await broker.heartbeats(2)
-    await trio.sleep_until(quiet_until_s)
+    await trio.sleep_until(hidden.begun_s + broker.settings.quiet_s)
     await broker.heartbeats(1)
     for heartbeat in broker.requests.sent("BrokerHeartbeat", first):
         expect(heartbeat.message, want_shut_down=True)

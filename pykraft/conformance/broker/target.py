@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, Final, Literal, Self, TypeVar
+from typing import Any, ClassVar, Final, Literal, NamedTuple, Self, TypeVar
 
 import trio
 
@@ -74,6 +74,14 @@ class BrokerStage(IntEnum):
     """The broker is in controlled shutdown, and gets no ShouldShutDown."""
 
 
+class HiddenShutdown(NamedTuple):
+    """A controlled shutdown of which the controller knows nothing, and a topic that the broker still leads."""
+
+    topic_name: str
+    topic_id: Uuid
+    begun_s: float
+
+
 @dataclass(frozen=True, slots=True)
 class Settings:
     """How to test a broker. `directory` is for its data, and `like_kafka` is the release that it must match.
@@ -117,6 +125,7 @@ class Broker:
         self.stage = BrokerStage.STOPPED
         self.incarnations: list[Request] = []
         """The first BrokerRegistration of each incarnation."""
+        self.hidden_shutdown: HiddenShutdown | None = None
         self.log_dirs: list[Path] = []
         self.requests = BrokerRequests(controller.journal, self.id)
         self._exits = AsyncExitStack()
@@ -137,6 +146,7 @@ class Broker:
         self.topic_ids: set[Uuid] = set()
         """The topics to delete when the case ends."""
         self._traffic = BrokerTraffic(self.controller.journal)
+        self._peer_numbers = {id_: journal.last_number for id_, journal in self.cluster.peer_journals.items()}
         self.client = BrokerClient(self._listener, self._traffic, self.settings.timeout_s, self._exits)
 
     def _listener(self) -> str:
@@ -274,11 +284,22 @@ class Broker:
         )
         self.stage = BrokerStage.REGISTERING
 
-    async def stop(self) -> None:
-        """Bring the broker to STOPPING, without waiting for its exit. Raises FailedError."""
+    async def stop(self, *, is_hidden: bool = False) -> None:
+        """Bring the broker to STOPPING, without waiting for its exit. Raises FailedError.
+
+        With `is_hidden`, the controller sees no WantShutDown until the next call.
+        """
+        if is_hidden:
+            await self._stop_with(change_request={"want_shut_down": False})
+        else:
+            await self._stop_with(change={"should_shut_down": False})
+
+    async def _stop_with(self, **heartbeat_rule: Any) -> None:
         if self.stage is not BrokerStage.STOPPING:
             await self.serving()
-            self._hold_with("BrokerHeartbeat", times=None, change={"should_shut_down": False})
+        self.hidden_shutdown = None
+        self._hold_with("BrokerHeartbeat", times=None, **heartbeat_rule)
+        if self.stage is not BrokerStage.STOPPING:
             await self.settings.process.stop()
             self.stage = BrokerStage.STOPPING
 
@@ -294,12 +315,7 @@ class Broker:
             response.should_shut_down &= not was_sent
             was_sent |= response.should_shut_down
 
-        if self.stage is not BrokerStage.STOPPING:
-            await self.serving()
-        self._hold_with("BrokerHeartbeat", times=None, change=only_once)
-        if self.stage is not BrokerStage.STOPPING:
-            await self.settings.process.stop()
-            self.stage = BrokerStage.STOPPING
+        await self._stop_with(change=only_once)
         await self.exits(self.settings.timeout_s)
 
     @asynccontextmanager
@@ -329,7 +345,7 @@ class Broker:
     async def kill(self) -> None:
         """Kill the broker if it runs, and fence it at once."""
         await self.settings.process.kill()
-        self.stage = BrokerStage.STOPPED
+        self.stage, self.hidden_shutdown = BrokerStage.STOPPED, None
         if await self.controller.read(lambda image: self.id in image.brokers):
             await self.controller.fence(self.id)
 
@@ -432,6 +448,10 @@ class Broker:
         self._exits.callback(rule.remove)
         self._renew_hold()
         return rule
+
+    def requests_to_peer(self, peer_id: int) -> list[Request]:
+        """Return the requests that a peer has received during this case, from any sender, oldest first."""
+        return self.cluster.peer_journals[peer_id].after(self._peer_numbers[peer_id])
 
     def at_end(self, function: Callable[[], Awaitable[object]]) -> None:
         """Call a function when the case ends."""

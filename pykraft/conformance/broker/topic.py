@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, count, groupby
 from operator import attrgetter
@@ -11,10 +11,11 @@ from typing import Any, Final, TypeAlias
 from msgspec import structs
 
 from pykraft.common import real_time
-from pykraft.conformance.broker.cluster import TIMEOUT_MS
+from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID, TIMEOUT_MS
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import expect, if_possible, one_of, only, require, setting_up
 from pykraft.image.model import PartitionRegistration
+from pykraft.journal.request import Request
 from pykraft.log.batch import HEADER_SIZE, MAGIC, encode_batch, first_bad_batch, read_header, whole_batches
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_reassignments_request import (
@@ -22,6 +23,7 @@ from pykraft.protocol.messages.alter_partition_reassignments_request import (
     ReassignablePartition,
     ReassignableTopic,
 )
+from pykraft.protocol.messages.alter_partition_request import PartitionData as ProposedIsr
 from pykraft.protocol.messages.create_partitions_request import (
     CreatePartitionsAssignment,
     CreatePartitionsRequestData,
@@ -47,7 +49,7 @@ ALL: Final = -1
 """The value of `acks` that waits for every replica in the ISR."""
 FETCH_BYTES: Final = 1 << 20
 PRODUCE_VERSIONS: Final = 3, 12
-_FETCH: Final = 9, 12
+FETCH_VERSIONS: Final = 9, 12
 """The range of Fetch versions with both leader epochs and topic names. Source: FetchRequest.json."""
 _METADATA_SINCE: Final = 10
 """The first version of Metadata with topic ids."""
@@ -133,8 +135,7 @@ class Topic:
 
     async def reassign(self, replicas: Sequence[int]) -> None:
         """Begin reassigning the partition to `replicas`. Merely reordering them increases only the partition epoch."""
-        moved = ReassignableTopic(self.name, [ReassignablePartition(self.index, list(replicas))])
-        await self.broker.cluster.send(AlterPartitionReassignmentsRequestData(topics=[moved]))
+        await reassign({self: replicas})
 
     async def all_metadata(self) -> list[MetadataResponseTopic]:
         """Request Metadata in every version, for this topic and for all topics, and return this topic's entries.
@@ -241,17 +242,20 @@ class Topic:
 
     async def fetch(self, offset: int = 0, leader_epoch: int = -1, replica_id: int = -1) -> PartitionData:
         """Fetch, by default as a consumer, and return the partition's response. Raises FailedError."""
-        return _fetched(await self.broker.client.send(self._fetch_request(offset, leader_epoch, replica_id), *_FETCH))
+        return _fetched(
+            await self.broker.client.send(self.fetch_request(offset, leader_epoch, replica_id), *FETCH_VERSIONS)
+        )
 
     async def fetch_in_each_version(self, leader_epoch: int = -1) -> list[PartitionData]:
         """Fetch from offset 0 in each supported version from 9 on, and return the partition's responses.
 
         Raises FailedError.
         """
-        responses = await self.broker.client.in_each_version(self._fetch_request(0, leader_epoch, -1), _FETCH[0])
+        responses = await self.broker.client.in_each_version(self.fetch_request(0, leader_epoch, -1), FETCH_VERSIONS[0])
         return list(map(_fetched, responses))
 
-    def _fetch_request(self, offset: int, leader_epoch: int, replica_id: int) -> FetchRequestData:
+    def fetch_request(self, offset: int, leader_epoch: int, replica_id: int) -> FetchRequestData:
+        """Build a Fetch for the partition, which does not wait."""
         wanted = FetchPartition(
             partition=self.index,
             current_leader_epoch=leader_epoch,
@@ -260,6 +264,23 @@ class Topic:
         )
         topic = FetchTopic(topic=self.name, topic_id=self.id, partitions=[wanted])
         return FetchRequestData(replica_id=replica_id, max_bytes=FETCH_BYTES, topics=[topic])
+
+    def fetched_in(self, request: Request) -> list[FetchPartition]:
+        """Return the partition's entries in a request to a peer, if it is a Fetch that no peer has sent."""
+        if request.api != "Fetch":
+            return []
+        fetch = request.message
+        if {fetch.replica_id, fetch.replica_state.replica_id} & {PEER_ID, SECOND_PEER_ID}:
+            return []
+        topics = (topic for topic in fetch.topics if self.id == topic.topic_id or self.name == topic.topic)
+        return [entry for topic in topics for entry in topic.partitions if entry.partition == self.index]
+
+    def altered_in(self, request: Request) -> list[ProposedIsr]:
+        """Return the partition's entries in an AlterPartition."""
+        topics = (
+            topic for topic in request.message.topics if self.id == topic.topic_id or self.name == topic.topic_name
+        )
+        return [entry for topic in topics for entry in topic.partitions if entry.partition_index == self.index]
 
 
 async def _configs(broker: Broker) -> list[CreatableTopicConfig]:
@@ -311,11 +332,19 @@ async def delete_topics(partitions: Sequence[Topic]) -> None:
     await partitions[0].broker.cluster.delete_topics(same[0].id for same in by_topic(partitions))
 
 
+async def reassign(replicas: Mapping[Topic, Sequence[int]]) -> None:
+    """Begin reassigning some partitions in one batch."""
+    moved = [
+        ReassignableTopic(same[0].name, [ReassignablePartition(each.index, list(replicas[each])) for each in same])
+        for same in by_topic(replicas)
+    ]
+    await next(iter(replicas)).broker.cluster.send(AlterPartitionReassignmentsRequestData(topics=moved))
+
+
 async def elect(partitions: Sequence[Topic], leader: int) -> None:
     """Elect a leader for some partitions in one batch, and wait until Metadata says so. Raises FailedError."""
     broker = partitions[0].broker
-    for partition in partitions:
-        await partition.reassign(sorted((await partition.state()).replicas, key=lambda replica: replica != leader))
+    await reassign({each: sorted((await each.state()).replicas, key=lambda id_: id_ != leader) for each in partitions})
     named = [TopicPartitions(group[0].name, [partition.index for partition in group]) for group in by_topic(partitions)]
 
     async def attempt() -> None:

@@ -8,9 +8,10 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.broker.state import HOST
 from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.duties import NOT_SERVED
 from pykraft.conformance.broker.target import NODE_ID
 from pykraft.conformance.broker.topic import Topic, by_topic, served
-from pykraft.conformance.case import expect, expect_errors, one_of, require, setting_up
+from pykraft.conformance.case import expect, expect_errors, labelled, require, setting_up
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.migration.propagator import RequestType
 from pykraft.protocol.errors import ErrorCode
@@ -34,7 +35,6 @@ from pykraft.protocol.messages.update_metadata_request import (
 )
 
 LEADER_EPOCH: Final = 7
-NOT_SERVED: Final = one_of(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
 class Role(NamedTuple):
@@ -192,3 +192,29 @@ async def expect_stale_epochs_rejected(
         await stale_controller(controller_epoch=broker.controller_epoch - 1)
     await stale_broker(broker_epoch=epoch - 1)
     await unchanged()
+
+
+async def expect_newer_epochs_applied(
+    broker: ZkBroker, change: Callable[[int], Awaitable[Any]], applied: Callable[[int], Awaitable[None]]
+) -> None:
+    """Check that the broker applies requests whose BrokerEpoch or ControllerEpoch is above its own.
+
+    `change` builds a request, and `applied` checks its effect. Both get a leader epoch that rises with each request.
+    Raises FailedError.
+    """
+
+    async def send(request: Any, ahead: int = 0) -> None:
+        expect(await broker.command(request, broker_epoch=(broker.epoch or 0) + ahead), error_code=ErrorCode.NONE)
+
+    async def attempt(leader_epoch: int, sender: Callable[[Any], Awaitable[None]]) -> None:
+        with setting_up("preparing a request"):
+            request = await change(leader_epoch)
+        await sender(request)
+        await applied(leader_epoch)
+
+    with setting_up("sending a request with the broker's own epochs"):
+        await attempt(LEADER_EPOCH + 1, send)
+    with labelled("the broker has to apply a request with a BrokerEpoch above its own"):
+        await attempt(LEADER_EPOCH + 2, partial(send, ahead=1))
+    with labelled("the broker has to apply a request with its own BrokerEpoch and a higher ControllerEpoch"):
+        await attempt(LEADER_EPOCH + 3, broker.raise_controller_epoch)

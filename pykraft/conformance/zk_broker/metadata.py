@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from typing import Final
+from uuid import uuid4
 
 from msgspec.structs import replace
 
@@ -11,10 +12,11 @@ from pykraft.conformance.broker import forwarding, metadata
 from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.target import BrokerStage
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, expect, on, require
+from pykraft.conformance.case import Group, Level, defect, expect, labelled, on, require, setting_up
 from pykraft.conformance.zk_broker.commands import (
     LEADER_EPOCH,
     Role,
+    expect_newer_epochs_applied,
     expect_stale_epochs_rejected,
     following,
     live_broker,
@@ -79,6 +81,60 @@ async def stale(broker: ZkBroker) -> None:
     request = update_metadata({topic: following(LEADER_EPOCH)}, [*live, live_broker(INVENTED_ID, free_port())])
     variants = request, replace(request, type=RequestType.FULL), replace(request, topic_states=[])
     await expect_stale_epochs_rejected(broker, *variants, unchanged=unchanged)
+
+
+@GROUP.case(
+    "Z-UMR-07",
+    Level.MUST,
+    "the broker applies UpdateMetadata with a higher BrokerEpoch or ControllerEpoch",
+    rule="A ZooKeeper-mode broker must apply an UpdateMetadata whose BrokerEpoch or ControllerEpoch is higher than "
+    "the one that it knows, because the controller can learn of a new epoch before the broker does.",
+    apis="Metadata v10+, UpdateMetadata",
+    source="ZkBrokerEpochManager.isBrokerEpochStale; KAFKA-9839",
+    mutant=defect("rejects_newer_broker_epochs"),
+    symptom="BrokerEpoch above its own",
+)
+async def newer(broker: ZkBroker) -> None:
+    async def change(leader_epoch: int) -> UpdateMetadataRequestData:
+        return update_metadata({topic: role(leader_epoch)}, broker.live_brokers)
+
+    def role(leader_epoch: int) -> Role:
+        return Role(leader_epoch, replicas=[broker.id, INVENTED_ID + leader_epoch], partition_epoch=leader_epoch)
+
+    with setting_up("creating a topic"):
+        topic = await _settled(broker)
+    await expect_newer_epochs_applied(broker, change, lambda epoch: topic.shown(replica_nodes=role(epoch).replicas))
+
+
+@GROUP.case(
+    "Z-UMR-08",
+    Level.SHOULD,
+    "Metadata has the partition state of the latest UpdateMetadata",
+    rule="A ZooKeeper-mode broker's Metadata responses should have the leader epoch, the replicas in their order and "
+    "the ISR from an UpdateMetadata with a higher or the same LeaderEpoch, and from one with a lower "
+    "LeaderEpoch and a new topic id. The topic's other partitions should stay as they are while its id does.",
+    apis="Metadata v10+, UpdateMetadata",
+    source="ZkMetadataCache.updateMetadata",
+    mutant=on("UpdateMetadata", change_request={"topic_states": {"partition_states": {"leader_epoch": 0}}}),
+    symptom="higher LeaderEpoch",
+)
+async def leader_epochs(broker: ZkBroker) -> None:
+    async def expect_shown(label: str, partition: Topic, role: Role) -> None:
+        request = update_metadata({partition: role}, broker.live_brokers)
+        with labelled(label):
+            expect(await broker.command(request), error_code=ErrorCode.NONE)
+            await partition.shown(
+                leader_epoch=role.leader_epoch, replica_nodes=list(role.replicas), isr_nodes=sorted(role.isr)
+            )
+
+    with setting_up("creating a topic"):
+        await broker.serving()
+        topic, untouched = await Topic.create_several(broker, [[PEER_ID]] * 2)
+        await untouched.shown()
+    await expect_shown("higher LeaderEpoch", topic, Role())
+    await expect_shown("same LeaderEpoch", topic, Role(isr=[broker.id, PEER_ID], partition_epoch=4))
+    expect(await untouched.partition(), leader_id=PEER_ID)
+    await expect_shown("lower LeaderEpoch of a new topic", Topic(broker, topic.name, uuid4().bytes), Role(0))
 
 
 async def _settled(broker: ZkBroker) -> Topic:

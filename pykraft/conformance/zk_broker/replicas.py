@@ -10,19 +10,22 @@ from uuid import uuid4
 
 from pykraft.conformance.broker import metadata
 from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
+from pykraft.conformance.broker.replicas import freeze_isrs
 from pykraft.conformance.broker.target import NODE_ID
 from pykraft.conformance.broker.topic import Topic, by_topic, split
-from pykraft.conformance.case import Group, Level, on
+from pykraft.conformance.case import Group, Level, defect, expect, labelled, on, setting_up
 from pykraft.conformance.zk_broker.commands import (
     LEADER_EPOCH,
     Role,
     assign,
     expect_leading,
+    expect_newer_epochs_applied,
     expect_not_served,
     expect_stale_epochs_rejected,
     following,
     leader_and_isr,
     led,
+    stop,
     stop_replica,
     update_metadata,
 )
@@ -204,6 +207,77 @@ async def stale(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
+    "Z-LSR-09",
+    Level.MUST,
+    "the broker applies LeaderAndIsr with a higher BrokerEpoch or ControllerEpoch",
+    rule="A ZooKeeper-mode broker must apply a LeaderAndIsr whose BrokerEpoch or ControllerEpoch is higher than the "
+    "one that it knows, because the controller can learn of a new epoch before the broker does.",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12",
+    source="ZkBrokerEpochManager.isBrokerEpochStale; KAFKA-9839",
+    mutant=defect("rejects_newer_broker_epochs"),
+    symptom="BrokerEpoch above its own",
+)
+async def newer(broker: ZkBroker) -> None:
+    async def change(leader_epoch: int) -> LeaderAndIsrRequestData:
+        return leader_and_isr(dict.fromkeys(partitions, Role(leader_epoch)), broker.live_brokers)
+
+    partitions = await led(broker, is_one_enough=True)
+    await expect_newer_epochs_applied(broker, change, partial(expect_leading, partitions))
+
+
+@GROUP.case(
+    "Z-LSR-10",
+    Level.SHOULD,
+    "within a LeaderEpoch, the leader keeps the state with the highest PartitionEpoch",
+    rule="If a KRaft controller's LeaderAndIsr has a partition's current LeaderEpoch, a ZooKeeper-mode leader should "
+    "apply its replicas and its ISR if the PartitionEpoch is higher than its own, keep leading if it is the "
+    "same, and ignore them if it is lower.",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12",
+    source="Partition.makeLeader; KAFKA-16121; KAFKA-13790",
+    since="3.7",
+    mutant=on("LeaderAndIsr", change_request={"topic_states": {"partition_states": {"partition_epoch": 3}}}),
+    symptom="PartitionEpoch",
+)
+async def partition_epochs(broker: ZkBroker) -> None:
+    (partition,) = await led(broker, is_one_enough=True)
+    freeze_isrs(broker)
+    # The peer does not fetch, so no record is committed while it is in the ISR.
+    earlier = Role(LEADER_EPOCH + 1, isr=[broker.id, PEER_ID], partition_epoch=4)
+    later = Role(LEADER_EPOCH + 1, replicas=[broker.id, SECOND_PEER_ID], partition_epoch=5)
+    with setting_up("adding a follower to the ISR"):
+        await assign(broker, "newer LeaderEpoch", {partition: earlier})
+    for label, role in ("a higher", later), ("the same", later), ("a lower", earlier):
+        with labelled(f"after {label} PartitionEpoch, the broker has to use the latest ISR and replicas"):
+            await broker.command(leader_and_isr({partition: role}, broker.live_brokers))
+            await expect_leading([partition], later.leader_epoch)
+            expect(await partition.fetch(0, later.leader_epoch, SECOND_PEER_ID), error_code=ErrorCode.NONE)
+
+
+@GROUP.case(
+    "Z-LSR-11",
+    Level.MUST,
+    "a follower fetches with a higher LeaderEpoch of the same leader, also after StopReplica",
+    rule="When LeaderAndIsr raises the LeaderEpoch and keeps the leader, a ZooKeeper-mode follower must fetch with "
+    "the new epoch, because the leader rejects the old one. It must do so even if StopReplica had stopped it.",
+    apis="LeaderAndIsr, StopReplica",
+    source="Partition.makeFollower; KIP-320",
+    mutant=defect("ignores_epochs_of_the_same_leader"),
+    symptom="fetch with the new LeaderEpoch",
+)
+async def same_leader(broker: ZkBroker) -> None:
+    with setting_up("making the broker a follower"):
+        await broker.serving()
+        running, stopped = await Topic.create_several(broker, [[PEER_ID, broker.id]] * 2)
+        for partition in running, stopped:
+            await broker.eventually(partial(metadata.expect_fetch, partition, PEER_ID))
+        await stop(broker, "stop", {stopped: (1, False)})
+    await assign(broker, "newer LeaderEpoch", dict.fromkeys([running, stopped], following(LEADER_EPOCH)))
+    for label, partition in ("running", running), ("stopped", stopped):
+        with labelled(f"a {label} follower has to fetch with the new LeaderEpoch"):
+            await broker.eventually(partial(metadata.expect_fetch, partition, PEER_ID, LEADER_EPOCH))
+
+
+@GROUP.case(
     "Z-LSR-08",
     Level.MUST,
     "the broker stops serving the partitions that a full LeaderAndIsr omits",
@@ -223,3 +297,26 @@ async def full(broker: ZkBroker) -> None:
     await expect_leading(kept, LEADER_EPOCH + 1)
     await assign(broker, "full request", {}, type=RequestType.FULL)
     await expect_not_served(kept)
+
+
+@GROUP.case(
+    "Z-LSR-12",
+    Level.MUST,
+    "full requests replace a topic that was deleted and created again",
+    rule="When a KRaft controller's UpdateMetadata and LeaderAndIsr of the type FULL have a known topic name with a "
+    "new id, a ZooKeeper-mode broker must drop the old topic, although its LeaderEpoch is higher, and serve the "
+    "new one from offset 0.",
+    apis="LeaderAndIsr, Metadata v10+, Produce v3-12, UpdateMetadata",
+    source="LogManager.findStrayReplicas; KAFKA-16180",
+    since="3.7",
+    mutant=on("LeaderAndIsr", type=2, change_request={"type": 1}),
+    symptom="INCONSISTENT_TOPIC_ID",
+)
+async def recreated(broker: ZkBroker) -> None:
+    (old,) = await led(broker, is_one_enough=True)
+    new, role = replace(old, id=uuid4().bytes), Role(0, partition_epoch=0)
+    await broker.command(update_metadata({new: role}, broker.live_brokers), type=RequestType.FULL)
+    await assign(broker, "recreated topic", {new: role}, type=RequestType.FULL)
+    # The id is not compared, because Kafka's broker forgets it until the topic's next UpdateMetadata.
+    expect(new.entry_in(await new.metadata()), leader_id=broker.id)
+    await new.continues_at(0)

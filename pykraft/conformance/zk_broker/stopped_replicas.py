@@ -1,19 +1,22 @@
-"""Z-STP: StopReplica, the requests of a ZooKeeper-mode broker to the KRaft controller, and its shutdown."""
+"""Z-STP: StopReplica and other losses of a role, a broker's requests to the KRaft controller, and its shutdown."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from pykraft.conformance.broker import producer_ids, replicas, shutdown
 from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.lost_roles import BY_THE_CONTROLLER, Causes, Loss, check_cells, elect_others
 from pykraft.conformance.broker.topic import Topic, split
-from pykraft.conformance.case import Group, Level, expect, on
+from pykraft.conformance.case import Group, Level, defect, expect, on
 from pykraft.conformance.zk_broker.commands import (
     LEADER_EPOCH,
     Role,
     assign,
     expect_leading,
+    expect_newer_epochs_applied,
     expect_not_served,
     expect_stale_epochs_rejected,
     following,
@@ -24,6 +27,7 @@ from pykraft.conformance.zk_broker.commands import (
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.migration.propagator import EPOCH_DURING_DELETE
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.uuids import ZERO_UUID
 
 GROUP: Final = Group[ZkBroker]("Z-STP", "StopReplica, epochs and shutdown")
@@ -153,6 +157,100 @@ async def stale(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
+    "Z-STP-10",
+    Level.MUST,
+    "the broker applies StopReplica with a higher BrokerEpoch or ControllerEpoch",
+    rule="A ZooKeeper-mode broker must apply a StopReplica whose BrokerEpoch or ControllerEpoch is higher than the "
+    "one that it knows, because the controller can learn of a new epoch before the broker does.",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica",
+    source="ZkBrokerEpochManager.isBrokerEpochStale; KAFKA-9839",
+    mutant=defect("rejects_newer_broker_epochs"),
+    symptom="BrokerEpoch above its own",
+)
+async def newer(broker: ZkBroker) -> None:
+    async def change(leader_epoch: int) -> StopReplicaRequestData:
+        await assign(broker, "newer LeaderEpoch", dict.fromkeys(partitions, Role(leader_epoch)))
+        return stop_replica(dict.fromkeys(partitions, (leader_epoch + 1, True)))
+
+    partitions = await led(broker, is_one_enough=True)
+    await expect_newer_epochs_applied(broker, change, lambda _: expect_not_served(partitions))
+
+
+async def _stop_replicas(partitions: Sequence[Topic], *, deletes_partition: bool) -> None:
+    broker = partitions[0].broker
+    assert isinstance(broker, ZkBroker)
+    await stop(broker, "stop", dict.fromkeys(partitions, (LEADER_EPOCH, deletes_partition)))
+
+
+async def _elect_during_shutdown(partitions: Sequence[Topic]) -> None:
+    """Move leaderships without the controller's own shutdown, which may fence the broker before it tells it."""
+    await shutdown.stop_as_leader(partitions[0].broker)
+    await elect_others(partitions)
+
+
+CAUSES: Final[Causes] = {
+    **BY_THE_CONTROLLER,
+    Loss.SHUTDOWN: _elect_during_shutdown,
+    Loss.STOP_AND_DELETE: partial(_stop_replicas, deletes_partition=True),
+    Loss.STOP: partial(_stop_replicas, deletes_partition=False),
+}
+
+GROUP.case(
+    "Z-STP-11",
+    Level.MUST,
+    "a former leader refuses Fetch, and Produce after a reassignment",
+    rule="After a leader change, a ZooKeeper-mode broker that led the partition must refuse the Fetch of a follower, "
+    "and any Fetch with the former leader epoch. It must refuse every Fetch for a deleted topic, and every "
+    "Produce and Fetch once a reassignment has removed its replica.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    source="ReplicaManager.makeFollowers; ReplicaManager.stopReplicas; KIP-320; KAFKA-13198",
+    mutant=defect("keeps_leading"),
+    symptom="refuse a new Fetch",
+)(partial(check_cells, "Z-STP-11", CAUSES))
+
+GROUP.case(
+    "Z-STP-12",
+    Level.MUST,
+    "a former leader ends the Produce and Fetch requests that wait",
+    rule="When a ZooKeeper-mode broker loses a leadership through a leader change, a reassignment, a deletion or "
+    "StopReplica with DeletePartition, it must respond to the waiting Produce and Fetch requests of that leader "
+    "epoch without waiting for their timeouts. A Produce with acks=all whose record is not replicated must get "
+    "an error.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12, StopReplica",
+    source="ReplicaManager.makeFollowers; ReplicaManager.stopReplicas; KAFKA-9198",
+    mutant=defect("leaves_producers_waiting"),
+    symptom="fail a waiting Produce",
+)(partial(check_cells, "Z-STP-12", CAUSES))
+
+GROUP.case(
+    "Z-STP-13",
+    Level.SHOULD,
+    "a follower stops fetching from a former leader, and for a replica that it has lost",
+    rule="A ZooKeeper-mode broker should stop fetching a partition from a leader when another replica becomes the "
+    "leader, when a reassignment removes its own replica, and when the topic is deleted. It should also stop on "
+    "StopReplica, with or without DeletePartition. "
+    "It should go on fetching its other partitions.",
+    apis="Metadata v10+, StopReplica",
+    source="ReplicaManager.makeFollowers; ReplicaManager.stopReplicas",
+    mutant=defect("keeps_fetching"),
+    symptom="stop fetching",
+)(partial(check_cells, "Z-STP-13", CAUSES))
+
+GROUP.case(
+    "Z-STP-14",
+    Level.SHOULD,
+    "a former leader stops retrying AlterPartition",
+    rule="When a ZooKeeper-mode broker loses a leadership through a leader change, a reassignment, a deletion or "
+    "StopReplica with DeletePartition, it should stop retrying an ISR change that has failed for that "
+    "partition.",
+    apis="Metadata v10+, Produce v3-12, StopReplica",
+    source="Partition.submitAlterPartition",
+    mutant=defect("keeps_leading"),
+    symptom="stop retrying AlterPartition",
+)(partial(check_cells, "Z-STP-14", CAUSES))
+
+
+@GROUP.case(
     "Z-STP-06",
     Level.MUST,
     "AlterPartition has the BrokerEpoch of the KRaft registration",
@@ -186,6 +284,18 @@ GROUP.case(
     mutant=on("AllocateProducerIds", change_request={"broker_epoch": 0}),
     symptom="expected producer ids",
 )(producer_ids.block)
+
+GROUP.case(
+    "Z-STP-15",
+    Level.MUST,
+    "a leader steps down during its controlled shutdown",
+    rule="When a ZooKeeper-mode broker loses a leadership during its controlled shutdown, it must refuse Produce, "
+    "the Fetch of a follower and any Fetch with the former leader epoch, and end such requests that wait.",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    source="ReplicaManager.makeFollowers; KAFKA-7482",
+    mutant=defect("keeps_leading_in_shutdown"),
+    symptom="refuse a new Produce",
+)(partial(check_cells, "Z-STP-15", CAUSES))
 
 GROUP.case(
     "Z-STP-07",

@@ -12,7 +12,20 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.broker.broker import SimulatedBroker
-from pykraft.conformance.case import Level, Mutant, defect, expect, if_possible, on, require, setting_up
+from pykraft.conformance.case import (
+    FailedError,
+    Level,
+    Mutant,
+    SkippedError,
+    defect,
+    expect,
+    if_possible,
+    labelled,
+    omit,
+    on,
+    require,
+    setting_up,
+)
 from pykraft.conformance.controller.migration.broker_view import (
     EPOCH_DURING_DELETE,
     FULL,
@@ -401,6 +414,54 @@ async def shrinks(migration: MigrationRun) -> None:
         await _expect_higher_epochs(migration, migration.restart(stopping))
     state = await partition.state()
     require(c.id not in state.isr, "ISR after a follower's shutdown", f"without {c.id}", state.isr)
+
+
+@step(
+    "C-MIG-59",
+    Level.MUST,
+    "a broker in controlled shutdown is told of the new leaders",
+    rule="Until it has fenced a ZooKeeper-mode broker that is shutting down, a controller must send it each new leader "
+    "in LeaderAndIsr and UpdateMetadata, as it does to the other replicas. Otherwise that broker goes on acknowledging "
+    "records.",
+    sends="CreateTopics",
+    source="MigrationControllerChannelContext.liveOrShuttingDownBrokerIds; KAFKA-7482",
+    mutant=defect("skips_stopping_brokers"),
+)
+async def tells_stopping_broker(migration: MigrationRun) -> None:
+    controller, stopping = migration.controller, migration.brokers[3]
+
+    def is_fenced(_: object = None) -> bool:
+        registration = controller.log.image.brokers.get(stopping.broker_id)
+        return registration is None or registration.fenced
+
+    async def leads() -> bool:
+        return (await partition.state()).leader == stopping.broker_id
+
+    with setting_up("making a broker the leader of a partition"):
+        a, b, _, d, _ = await migration.replicas()
+        mirror = await Mirror.from_now(migration, Aspect.CACHED_STATE, Aspect.LEADERSHIP)
+        partition = await migration.partition(d, a, b)
+        await mirror.agrees()
+        lagging = await migration.kraft_broker()
+        for broker in lagging:  # A shutdown lasts until every other broker has reported the offset of its records.
+            await controller.log.read()
+            await broker.heartbeat(current_metadata_offset=controller.log.end_offset - 1)
+    stopping.begin_shutdown()
+    try:
+        with setting_up("beginning a controlled shutdown"):
+            await migration.becomes("the stopping broker leads", leads, False)
+        with labelled(f"every live replica has to be told of the new leader while broker {d.id} shuts down"):
+            await mirror.agrees(unless=is_fenced)
+    except FailedError:
+        if not is_fenced():
+            raise
+    finally:
+        if is_fenced():
+            omit("a lasting shutdown", SkippedError("the controller has fenced the broker"))
+        with setting_up("ending a controlled shutdown"):
+            for broker in lagging:
+                await broker.heartbeat(want_fence=True)
+            await migration.restart(stopping)
 
 
 @step(
