@@ -12,6 +12,7 @@ from pykraft.conformance.report import Cause, CauseKind, Result, Verdict, differ
 WRONG: Final = "Wrong behaviour"
 MISSING: Final = "Missing APIs"
 WARNINGS: Final = "Warnings"
+OUTDATED: Final = "Known failures that now pass"
 _FAILED: Final = (Verdict.FAIL, Verdict.WARN)
 _WITH_CAUSE: Final = (*_FAILED, Verdict.SKIP)
 """The verdicts that can have a cause, most urgent first. The order breaks ties between causes with as many cases."""
@@ -39,15 +40,21 @@ def causes(results: Sequence[Result]) -> list[Cause]:
 
 
 def by_urgency(found: Sequence[Cause], results: Sequence[Result]) -> dict[str, list[Cause]]:
-    """Group the causes into wrong behaviour, missing APIs and warnings.
+    """Group the causes into wrong behaviour, missing APIs, outdated known failures and warnings.
 
     Missing APIs block many cases, so in one sorted list they would hide the wrong behaviour.
     """
     warned = {each.id for each in results if each.verdict is Verdict.WARN}
-    sections: dict[str, list[Cause]] = {WRONG: [], MISSING: [], WARNINGS: []}
+    passed = {each.id for each in results if each.passed_but_listed is True}
+    sections: dict[str, list[Cause]] = {WRONG: [], MISSING: [], OUTDATED: [], WARNINGS: []}
     for cause in found:
-        is_mild = warned.issuperset(cause.cases)
-        sections[MISSING if cause.kind is CauseKind.MISSING else WARNINGS if is_mild else WRONG].append(cause)
+        if cause.kind is CauseKind.MISSING:
+            heading = MISSING
+        elif passed.issuperset(cause.cases):
+            heading = OUTDATED
+        else:
+            heading = WARNINGS if warned.issuperset(cause.cases) else WRONG
+        sections[heading].append(cause)
     return {heading: each for heading, each in sections.items() if each}
 
 
@@ -78,8 +85,15 @@ def _shared_title(kind: CauseKind, key: str, cases: Sequence[Result]) -> str:
         return key
     if len(cases) == 1:
         return _title(cases[0])
-    symptoms = {_symptom(each) for each in cases}
-    return (symptoms.pop() if len(symptoms) == 1 else None) or key
+    return _with_shared_numbers([_symptom(each) or "" for each in cases]) or key
+
+
+def _with_shared_numbers(texts: Sequence[str]) -> str | None:
+    """Merge texts that differ only in numbers, with N for each number that differs. Return None for other texts."""
+    parts = [re.split(r"(\d+)", text) for text in texts]
+    if any(each[::2] != parts[0][::2] for each in parts):
+        return None
+    return "".join(same[0] if len(set(same)) == 1 else "N" for same in zip(*parts, strict=True))
 
 
 def _keys(result: Result) -> Iterator[tuple[CauseKind, str]]:
@@ -101,7 +115,7 @@ def _symptom(result: Result) -> str | None:
     row = rows[0]
     is_field = _PATH.fullmatch(row.field)
     if result.step is not None:
-        actual = row.actual if "errorCode" in row.field else re.sub(r"\d+", "N", row.actual.partition("\n")[0])
+        actual = row.actual.partition("\n")[0]
         return f"{result.step} fails: {row.field}: {actual}"
     # An error in place of success, or of another error, usually has one cause. Missing validations each have their own.
     if "errorCode" in row.field and row.actual != _NO_ERROR and all(each.actual == row.actual for each in rows):

@@ -38,16 +38,48 @@ RELAXED: Final = frozenset(
     B-FET-01 B-HB-05 C-CLU-03 C-ELE-11 C-ELE-13 C-ELE-14 C-FET-12 C-FET-15 C-HB-02 C-HB-03 C-HB-04 C-HB-05 C-HB-07
     C-HB-09 C-HB-10 C-HB-11 C-ISR-01 C-ISR-09 C-DIR-05 C-PID-02 C-REG-01 C-SHD-01 C-TIM-06
     C-ISR-08 C-ISR-10
+    C-ELE-08 C-ENV-01 C-ENV-06 C-HB-15
+    B-APP-01 B-APP-02 B-APP-03 B-APP-06 B-CON-02 B-CON-04 B-CON-06 B-DIR-03 B-FLT-02 B-HB-07 B-LDR-03 B-SHD-01 B-SHD-05
+    B-ISR-01 B-ISR-02 B-ISR-03 B-ISR-04 B-ISR-06 B-ISR-07 B-ISR-08 B-ISR-09 B-ISR-10 B-ISR-11
+    Z-LSR-01 Z-LSR-02 Z-LSR-03 Z-LSR-04 Z-LSR-05 Z-LSR-07 Z-LSR-08 Z-REG-02 Z-REG-03 Z-UMR-05
+    Z-STP-01 Z-STP-02 Z-STP-03 Z-STP-05 Z-STP-06 Z-STP-07
     """.split()  # noqa: SIM905 - a table
 )
-"""The ids of the cases that are more lenient than in earlier versions of the suite.
+"""The ids of the cases that are more lenient than in earlier versions of the suite, or that failed correct targets.
 
 If one passes although a known-failures file lists it, the result is a warning instead of a failure.
 """
-RELAXED_GROUP: Final = "C-MIG"
-"""The group whose cases get a warning, not a failure, if they pass although a known-failures file lists them.
+RELAXED_GROUPS: Final = ("C-MIG", "C-GEN")
+"""The groups whose cases get a warning, not a failure, if they pass although a known-failures file lists them.
 
-Its cases share one ZooKeeper reader and one set of quotas, so making those more lenient can affect any of them.
+The cases of each share one run, so a correction of that run can affect any of them.
+"""
+_LOSES_ROLES: Final = "B-APP-01 B-APP-02 B-APP-06"
+_LOSES_ZK_ROLES: Final = "Z-LSR-01 Z-LSR-02 Z-UMR-05 Z-STP-01 Z-STP-02"
+SET_UP_TESTED_BY: Final = {
+    "B-APP-12": _LOSES_ROLES,
+    "B-APP-13": f"{_LOSES_ROLES} B-ISR-03",
+    "B-APP-14": _LOSES_ROLES,
+    "B-APP-15": f"{_LOSES_ROLES} B-ISR-02",
+    "B-DIR-04": "B-APP-01 B-APP-06 B-DIR-01",
+    "B-SHD-07": "B-APP-01 B-ISR-03 B-SHD-01",
+    "Z-UMR-07": "Z-UMR-02 Z-UMR-04 Z-LSR-01",
+    "Z-UMR-08": "Z-UMR-02 Z-UMR-04 Z-LSR-01",
+    "Z-LSR-09": "Z-LSR-01 Z-LSR-03 Z-LSR-07",
+    "Z-LSR-10": "Z-LSR-01 Z-LSR-03",
+    "Z-LSR-11": "Z-LSR-02 Z-STP-02",
+    "Z-LSR-12": "Z-LSR-01 Z-LSR-08",
+    "Z-STP-10": "Z-LSR-01 Z-STP-01",
+    "Z-STP-11": _LOSES_ZK_ROLES,
+    "Z-STP-12": f"{_LOSES_ZK_ROLES} Z-STP-06",
+    "Z-STP-13": _LOSES_ZK_ROLES,
+    "Z-STP-14": f"{_LOSES_ZK_ROLES} Z-STP-06",
+    "Z-STP-15": "Z-LSR-01 Z-LSR-02 Z-STP-06 Z-STP-07",
+    "C-MIG-59": "C-MIG-27 C-MIG-28 C-MIG-31",
+}
+"""For each case that was added to a released suite, the older cases that test the steps of its set-up.
+
+If its set-up fails and one of those is a known failure, the case is skipped: the fault is already on the user's list.
 """
 
 
@@ -79,16 +111,22 @@ class KnownFailures:
     def apply(self, result: Result, wider_ids: Collection[str] = ()) -> None:
         """Mark a listed failure as KNOWN. If the list is strict, a listed case that passes fails or warns.
 
-        A case also counts as listed if one of `wider_ids` is.
+        A case also counts as listed if one of `wider_ids` is. See SET_UP_TESTED_BY for the cases that are skipped.
         """
         notes = [self.listed[id_] for id_ in (result.id, *wider_ids) if id_ in self.listed]
         is_listed = bool(notes)
-        if result.verdict is Verdict.FAIL and (is_listed or self.accepts_new_failures):
+        older = [id_ for id_ in SET_UP_TESTED_BY.get(result.id, "").split() if id_ in self.listed]
+        if result.step is not None and older and not is_listed:
+            result.reason = f"{result.step} fails, and {older[0]} is a known failure: {outcome(result)}"
+            result.verdict, result.cause, result.rows = Verdict.SKIP, None, []
+            result.step = result.expected = result.got = None
+        elif result.verdict is Verdict.FAIL and (is_listed or self.accepts_new_failures):
             result.verdict, result.reason = Verdict.KNOWN, next(filter(None, notes), None)
         elif result.verdict is Verdict.PASS and is_listed and self.is_strict:
-            is_relaxed = result.id in RELAXED or result.group == RELAXED_GROUP
+            is_relaxed = result.id in RELAXED or result.group in RELAXED_GROUPS
             passes = "passes, maybe because its rule was relaxed" if is_relaxed else "passes"
             result.verdict = Verdict.WARN if is_relaxed else Verdict.FAIL
+            result.passed_but_listed = True
             result.reason = (
                 f"the case {passes}, but is a known failure: remove it from the list, or use --rewrite-known"
             )

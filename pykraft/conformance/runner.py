@@ -278,7 +278,7 @@ def _failed_by_exit(found: Result, ended: str, cause: str) -> Result:
     """Turn a result into a failure because the target exited, regardless of level, verdict and known failures."""
     verdict, fields = _verdict_of_error(FailedError("a running process", ended, "target", cause=cause))
     fields["rows"] = [*fields["rows"], *found.rows]
-    return msgspec.structs.replace(found, verdict=verdict, reason=None, **fields)
+    return msgspec.structs.replace(found, verdict=verdict, reason=None, passed_but_listed=msgspec.UNSET, **fields)
 
 
 def _last_cases(results: Sequence[Result]) -> str:

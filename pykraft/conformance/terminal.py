@@ -14,7 +14,7 @@ from pykraft.common.terminal import one_line, show_status
 from pykraft.common.wording import counted, inflected
 from pykraft.conformance.abilities import heading_of, without_combined
 from pykraft.conformance.case import Case, Group, Level
-from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency, missing_apis
+from pykraft.conformance.causes import MISSING, OUTDATED, WARNINGS, WRONG, advice, by_urgency, missing_apis
 from pykraft.conformance.report import (
     CONNECT,
     INCONCLUSIVE,
@@ -50,7 +50,7 @@ _WIDTH: Final = 100
 _OWN_NAMES: Final = re.compile(r"\d{7,}|(pykraft-[a-z]+|topic)-\d+")
 REASONS_MAX: Final = 4
 """The number of skip reasons in the summary. The rarest reasons are left out."""
-NEXT_MAX: Final = {WRONG: 5, MISSING: 3, WARNINGS: 1}
+NEXT_MAX: Final = {WRONG: 5, MISSING: 3, OUTDATED: 3, WARNINGS: 1}
 """The most causes to print under each heading of a report, so that the list of abilities fits on the same screen."""
 PROGRESS_INTERVAL_S: Final = 10.0
 """The time between two lines of progress where the output is no terminal."""
@@ -202,7 +202,7 @@ def _top_causes(report: Report) -> Iterator[Line]:
             count = f"  {len(cause.cases):>3} {inflected(len(cause.cases), 'case'):<5}  "
             hint = advice(cause, report.command)
             title = cause.title + (f": {hint}" if hint else "")
-            yield [(count, "warn" if heading == WARNINGS else "bad"), (title, "")]
+            yield [(count, "warn" if heading in (OUTDATED, WARNINGS) else "bad"), (title, "")]
 
 
 def _most_urgent_first(report: Report) -> list[Cause]:

@@ -14,7 +14,8 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.common.formats import FormatVersionError
 from pykraft.common.user_files import UserFileError
-from pykraft.conformance import controller, known
+from pykraft.conformance import causes, controller, known
+from pykraft.conformance.abilities import abilities, heading_of
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.known import RELAXED, KnownFailures
 from pykraft.conformance.report import Verdict, load, result
@@ -51,7 +52,9 @@ async def test_a_known_failure_that_now_passes_fails_the_run(tmp_path: Path) -> 
     assert "remove it from the list" in results["01"][1]
 
 
-@pytest.mark.parametrize("case_id", ["C-ELE-09", "C-MIG-40"])
+@pytest.mark.parametrize(
+    "case_id", ["C-ELE-09", "C-MIG-40", "C-ENV-01", "C-ENV-06", "C-GEN-133", "B-APP-01", "Z-LSR-01"]
+)
 def test_a_known_failure_gets_a_warning_if_it_passes_because_the_case_was_made_less_strict(case_id: str) -> None:
     cases = {case.id: case for group in all_groups() for case in group}
     passed = result(cases[case_id], Verdict.PASS)
@@ -183,3 +186,43 @@ def test_the_command_warns_of_a_pattern_only_once(tmp_path, caplog, kraft_contro
     options = "--case", "C-PID-01", "--known-failures", str(tmp_path / "known.txt")
     assert main(["conformance", "controller", "--bootstrap-controller", kraft_controller.address, *options]) == 0
     assert caplog.text.count("'C-PID' has no effect") == 1
+
+
+def applied(case_id, verdict, listed, **fields):
+    (case,) = (case for group in all_groups() for case in group if case.id == case_id)
+    found = result(case, verdict, **fields)
+    KnownFailures(dict.fromkeys(listed, ""), is_strict=True).apply(found)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("listed", "step", "verdict"),
+    [
+        (["B-SHD-01"], "stopping", Verdict.SKIP),
+        (["B-SHD-01"], None, Verdict.FAIL),
+        (["B-PID-01"], "stopping", Verdict.FAIL),
+        (["B-SHD-01", "B-SHD-07"], "stopping", Verdict.KNOWN),
+    ],
+)
+def test_a_new_case_is_skipped_only_if_its_set_up_fails_and_a_case_about_that_set_up_is_listed(listed, step, verdict):
+    assert applied("B-SHD-07", Verdict.FAIL, listed, step=step).verdict is verdict
+
+
+def test_the_table_of_set_ups_names_only_existing_cases():
+    Selection().require(all_groups(), " ".join([*known.SET_UP_TESTED_BY, *known.SET_UP_TESTED_BY.values()]).split())
+
+
+@pytest.mark.parametrize("case_id", ["C-PID-01", "C-REG-01"])
+def test_a_listed_case_that_passes_is_no_wrong_behaviour_and_its_ability_works(case_id):
+    results = [applied(case_id, Verdict.PASS, [case_id])]
+    assert [heading_of(each) for each in abilities(results)] == ["Can"]
+    assert list(causes.by_urgency(causes.causes(results), results)) == [causes.OUTDATED]
+
+
+def test_a_shared_cause_keeps_the_numbers_that_its_cases_have_in_common():
+    results = [
+        result(case, Verdict.FAIL, step="connecting", expected="", got=f"127.0.0.1:9093 rejects broker {number}")
+        for number, case in enumerate(GROUP.cases)
+    ]
+    (cause,) = causes.causes(results)
+    assert cause.title.endswith("127.0.0.1:9093 rejects broker N")
