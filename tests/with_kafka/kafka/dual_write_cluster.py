@@ -61,14 +61,18 @@ def pykraft(*words):
 class Cluster:
     """Brokers 1 and 2 in migration mode. `copy` starts the controller. `restarts` counts the plan's restarts."""
 
-    def __init__(self, lab):
+    def __init__(self, lab, brokers_release=None):
         self.lab, self.plan, self._port = lab, lab.folder / "plan.toml", free_port()
         self.restarts, self.ignores_restarts = Counter(), False
         self._kept = {}
+        self._metadata_version = brokers_release and brokers_release.rpartition(".")[0]
+        settings = _BROKERS | ({"inter.broker.protocol.version": self._metadata_version} if brokers_release else {})
         self.zookeeper = lab.zookeeper(extra={"maxSessionTimeout": 30_000})
         voters = f"{CONTROLLER}@{HOST}:{self._port}"
         self.brokers = {
-            id_: lab.zk_broker(id_, self.zookeeper.address, controllers=voters, extra=_BROKERS, wait=False)
+            id_: lab.zk_broker(
+                id_, self.zookeeper.address, controllers=voters, version=brokers_release, extra=settings, wait=False
+            )
             for id_ in (1, 2)
         }
         self.bootstrap = ",".join(each.address for each in self.brokers.values())
@@ -87,7 +91,12 @@ class Cluster:
     def copy(self, settings=()):
         cluster_id = json.loads(self.zookeeper.get("/cluster/id"))["id"]
         self.controller = self.lab.kraft_controller(
-            CONTROLLER, cluster_id, zookeeper=self.zookeeper.address, port=self._port, extra=_SESSIONS | dict(settings)
+            CONTROLLER,
+            cluster_id,
+            zookeeper=self.zookeeper.address,
+            port=self._port,
+            release=self._metadata_version,
+            extra=_SESSIONS | dict(settings),
         )
         self.wait_synced()
 
@@ -234,9 +243,12 @@ class Cluster:
 
 
 @contextmanager
-def before_the_copy(directory):
+def before_the_copy(directory, brokers_release=None):
     """Yield a `Cluster` with a migration plan that accepts no finding."""
-    with Lab(directory, sasl=True) as lab, operating.operated((cluster := Cluster(lab)).operate) as operator:
+    with (
+        Lab(directory, sasl=True) as lab,
+        operating.operated((cluster := Cluster(lab, brokers_release)).operate) as operator,
+    ):
         lines = [
             f'zookeeper = "{cluster.zookeeper.address}"',
             "settle_s = 1",

@@ -11,6 +11,8 @@ from pykraft.testing.migration.nodes import edit_config
 from .dual_write_cluster import (
     CONTROLLER,
     DEFAULT_RETENTION,
+    FIRST_USER,
+    MECHANISM,
     PASSWORD,
     SHORT_RETENTION,
     SNAPSHOTS,
@@ -20,7 +22,6 @@ from .dual_write_cluster import (
 )
 from .orchestrated_cluster import start_agents
 
-pytestmark = pytest.mark.nightly
 UNCHECKED = "not-compared:replayed-log"
 ONE_DAY = {"retention.ms": "86400000"}
 
@@ -55,6 +56,27 @@ def require_two_restarts_each(cluster):
     cluster.require_on_track()
 
 
+def test_the_run_keeps_all_messages_and_logins_if_the_records_of_their_deletions_are_gone(tmp_path):
+    """This test deletes the segments itself, since Kafka's controller begins to trim only after a minute."""
+    with before_the_copy(tmp_path) as cluster:
+        cluster.create("events", SHORT_RETENTION)
+        cluster.copy({"metadata.log.max.snapshot.interval.ms": 1000, "metadata.log.segment.ms": 1000})
+        cluster.delete("events")
+        recreate(cluster)
+        cluster.delete_first_user()
+        data = cluster.controller.folder / "data"
+        old_files = {*data.glob("*/0*.log"), *data.glob("*/0*.checkpoint")}
+        until(lambda: set(data.glob("*/0*.log")) - old_files, "the controller has begun a new segment")
+        cluster.next_snapshot()
+        cluster.controller.stop()
+        for file in old_files:
+            file.unlink()
+        cluster.controller.start()
+        cluster.wait_synced()
+        require_two_restarts_each(cluster)
+
+
+@pytest.mark.nightly
 @pytest.mark.parametrize("has_agents", [False, True], ids=["commands", "agents"])
 def test_an_unchanged_plan_keeps_all_messages_and_logins(cluster, has_agents):
     recreate(cluster)
@@ -65,6 +87,7 @@ def test_an_unchanged_plan_keeps_all_messages_and_logins(cluster, has_agents):
     require_two_restarts_each(cluster)
 
 
+@pytest.mark.nightly
 def test_a_topic_recreated_after_the_trimming_is_kept_and_a_restart_without_effect_does_not_count(cluster, monkeypatch):
     wait_trimmed(cluster)
     recreate(cluster)
@@ -77,6 +100,7 @@ def test_a_topic_recreated_after_the_trimming_is_kept_and_a_restart_without_effe
     require_two_restarts_each(cluster)
 
 
+@pytest.mark.nightly
 def test_the_restarts_that_the_status_advises_keep_all_messages_and_logins(cluster):
     recreate(cluster)
     cluster.delete_first_user()
@@ -97,6 +121,7 @@ def test_the_restarts_that_the_status_advises_keep_all_messages_and_logins(clust
     cluster.require_on_track()
 
 
+@pytest.mark.nightly
 def test_changed_configs_and_leaders_need_no_further_restart_and_later_wrong_configs_are_repaired(cluster):
     cluster.set_configs("plain", ONE_DAY)
     cluster.delete_configs("plain", ONE_DAY)
@@ -136,6 +161,7 @@ def test_changed_configs_and_leaders_need_no_further_restart_and_later_wrong_con
     cluster.require_on_track()
 
 
+@pytest.mark.nightly
 def test_a_snapshot_with_the_bug_is_found_in_a_log_that_starts_where_no_snapshot_ends(tmp_path):
     with before_the_copy(tmp_path) as cluster:
         cluster.create("daily")
@@ -167,3 +193,17 @@ def test_a_snapshot_with_the_bug_is_found_in_a_log_that_starts_where_no_snapshot
             cluster.delete_configs(topic, DEFAULT_RETENTION)
         cluster.next_snapshot()
         require_two_restarts_each(cluster)
+
+
+@pytest.mark.nightly
+def test_brokers_that_keep_their_logs_are_not_restarted_until_the_deleted_user_has_a_password(tmp_path):
+    with before_the_copy(tmp_path, "3.6.2") as cluster:
+        cluster.copy(SNAPSHOTS | {"metadata.max.retention.bytes": 1})
+        cluster.delete_first_user()
+        wait_trimmed(cluster)
+        assert "random password" in cluster.finding(f"{UNCHECKED}:users:{MECHANISM}:{FIRST_USER}")["remedy"]
+        assert (cluster.run("--timeout", 5)[0], cluster.restarts) == (1, {})
+        cluster.set_password(FIRST_USER, "nobody-keeps-this")
+        cluster.require_on_track()
+        assert (cluster.run()[0], cluster.restarts) == (0, {1: 1, 2: 1})
+        cluster.require_on_track()
