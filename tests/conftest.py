@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import json
+import signal
 import sys
 from collections.abc import Generator, Iterator
 from contextlib import nullcontext
@@ -19,9 +20,10 @@ from pykraft.lab.cluster import Lab
 from tests.support import situations
 from tests.support.defects.plugin import CaughtDefects
 from tests.support.jvm import jars_on_demand
-from tests.support.log_level import default_log_level  # noqa: F401 - a fixture of every test
+from tests.support.log_level import default_log_level
 from tests.support.profile import FIRST_SEED, NIGHTLY
 from tests.support.recording import NIGHTLY_REASON, Recorder, skip_reason
+from tests.support.sampling import outside_the_sample
 from tests.support.timeouts import timeouts_of
 
 if TYPE_CHECKING:
@@ -34,6 +36,8 @@ RUN_ORDER = ("fast", "integration", "kafka", "oracle")
 """The order in which the tiers run. The short oracle tests keep the workers busy until the last cluster has stopped."""
 NEED_ALL_PACKAGES = [Path(__file__).parent / each for each in ("ui", "docs/test_site.py")]
 """Test paths that import packages which `tools/setup fast` leaves out. They belong to the tier `integration`."""
+YOUNG_OBJECTS_MAX = 20_000
+"""The number of new objects after which the garbage collector runs. Python's default makes it run far more often."""
 LONG_TIMEOUT_S = 900
 """The timeout of tests with real Kafka, and of all tests in the nightly run, where they try more examples."""
 
@@ -87,7 +91,11 @@ def pytest_configure(config: pytest.Config) -> None:
     # Many tests run a user's pytest, each start of which would take a second longer with this plugin.
     environment = pytest.MonkeyPatch()
     environment.setenv("PYTEST_ADDOPTS", "-p no:schemathesis", prepend=" ")
+    environment.setenv("LANGUAGE", "C")  # Otherwise argparse searches the disk for a translation of each of its texts.
     config.add_cleanup(environment.undo)
+    # A shell's background job ignores SIGINT. The processes that tests interrupt would inherit that.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -99,6 +107,7 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.collect()
         gc.freeze()
+        gc.set_threshold(YOUNG_OBJECTS_MAX)
         gc.enable()
 
 
@@ -110,6 +119,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark each test with its tier, select the wanted tiers, and order them with the fast one first."""
+    for item in outside_the_sample(items):
+        item.add_marker("nightly")
     tier_by_item = {}
     for item in items:
         if tier := tier_of_file(item.path):
@@ -134,7 +145,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     if interval_s := item.config.getoption("--switch-interval"):
         sys.setswitchinterval(interval_s)  # For each test, since commands set their own.
-    with timeouts_of(item), jars_on_demand() if tier_of(item) in ("oracle", "kafka") else nullcontext():
+    needs_jars = tier_of(item) in ("oracle", "kafka")
+    with default_log_level(item), timeouts_of(item), jars_on_demand() if needs_jars else nullcontext():
         return (yield)
 
 

@@ -1,18 +1,28 @@
 """Keeps what `caplog` captures independent of the order of the tests."""
 
 import logging
-
-import pytest
+from contextlib import contextmanager
 
 FACTORIES = {"kraft_controller_factory", "kraft_cluster_factory", "kafka_migration_factory"}
 """These fixtures set pykraft's log level to INFO until the session ends."""
 
 
-@pytest.fixture(autouse=True)
-def default_log_level(request):
+@contextmanager
+def default_log_level(item):
+    """Undo the factories' level during a test without them. An autouse fixture would slow down the quick tests."""
+    if not FACTORIES.isdisjoint(item.fixturenames):
+        yield
+        return
+    level = _set_level(logging.NOTSET)
+    try:
+        yield
+    finally:
+        _set_level(level)
+
+
+def _set_level(level):
+    """Set pykraft's log level, and return the former one."""
     log = logging.getLogger("pykraft")
-    level = log.level
-    if FACTORIES.isdisjoint(request.fixturenames):
-        log.setLevel(logging.NOTSET)
-    yield
-    log.setLevel(level)
+    if (former := log.level) != level:  # setLevel visits every logger.
+        log.setLevel(level)
+    return former
