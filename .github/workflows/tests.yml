@@ -13,14 +13,18 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  fast:
-    name: without Java, Python ${{ matrix.python }}
+  without-java:
+    name: ${{ matrix.tier }}, Python ${{ matrix.python }}
     runs-on: ubuntu-latest
     timeout-minutes: 40
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        tier: [fast]
+        include:
+          - {python: "3.11", tier: integration}
+          - {python: "3.15", tier: integration}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
@@ -29,8 +33,7 @@ jobs:
           cache: pip
           cache-dependency-path: pyproject.toml
       - uses: ./.github/actions/system-packages
-      - run: tools/test fast
-      - run: tools/test integration
+      - run: tools/test ${{ matrix.tier }}
 
   macos:
     name: without Java, macOS
