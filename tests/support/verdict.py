@@ -1,4 +1,4 @@
-"""Prints the summary of `tools/test`: a line per tier, each failed test with its command, and the totals.
+"""Prints the summary of `tools/test`: the slowest files, each tier, each failure with its command, and the totals.
 
 `python -m tests.support.verdict FILE` summarizes the results in FILE, and exits with 1 unless the run has passed.
 
@@ -12,10 +12,11 @@ import sys
 import time
 from collections import Counter
 
-from tests.support import results
+from tests.support import durations, results
 from tests.support.results import FAILED, NIGHTLY_ONLY, PASSED, SKIPPED, Result
 
 PYTEST_SELECTED_NOTHING = 5
+SLOWEST_FILES = 15
 
 
 def run_step(path, tier, command):
@@ -64,7 +65,7 @@ def main(path, tier=None, *command):
         run_step(path, tier, command)
         return 0
     found = results.read(path)
-    sys.stdout.writelines(f"{line}\n" for line in ("", *lines(found)))
+    sys.stdout.writelines(f"{line}\n" for line in ("", *durations.lines(found, SLOWEST_FILES), "", *lines(found)))
     return 1 if count(found, FAILED) or not count(found, PASSED) else 0
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import verdict
+from tests.support import results, verdict
 
 CONFTEST = """
 from tests.conftest import pytest_addoption, pytest_configure
@@ -69,3 +69,11 @@ def test_a_failed_linter_counts_as_failed_if_a_concurrent_step_fails_too(record,
     verdict.main(other, "suite", "false")
     verdict.main(record, "lint", "sh", "-c", f"cat {other} >> {record}; exit 1")
     assert (verdict.main(record), capsys.readouterr().out.splitlines()[-1]) == (1, "0 passed, 2 failed, 0 skipped")
+
+
+def test_the_summary_lists_the_files_by_the_sum_of_their_tests_durations(record, capsys):
+    for name, duration_s in ("one.py::a", 5), ("many.py::a", 3), ("many.py::b[1]", 4):
+        results.append(record, results.Result("fast", name, results.PASSED, 100, 100 + duration_s))
+    verdict.main(record)
+    rows = [line.split() for line in capsys.readouterr().out.splitlines() if line.endswith(".py")]
+    assert rows == [["7.0", "s", "fast", "many.py"], ["5.0", "s", "fast", "one.py"]]

@@ -53,9 +53,6 @@ def main() -> int:
     else:
         shutil.rmtree(directory, ignore_errors=True)
     _print(f"suite   {summary}")
-    if options.record:
-        for name, outcome in outcomes.items():
-            _record(name, outcome, options, begun)
     return 1 if failed else 0
 
 
@@ -113,6 +110,8 @@ async def _run(
             for name, outcome in (await run_classes(setup, names, directory / names[0])).items():
                 outcomes[name] = outcome
                 _report(rows[name], outcome, options)
+                if options.record:
+                    _record(name, outcome, options)
 
     async with trio.open_nursery() as nursery:
         for _ in range(options.jobs):
@@ -135,9 +134,10 @@ def _problems(name: str, outcome: Outcome) -> Iterator[str]:
             yield f"  {word} {name.partition('#')[0]}.{test}: {message.splitlines()[0] if message else ''}"
 
 
-def _record(name: str, outcome: Outcome, options: argparse.Namespace, begun_s: float) -> None:
+def _record(name: str, outcome: Outcome, options: argparse.Namespace) -> None:
     """Append a Java test class's results to the file that `tools/test` summarizes at its end."""
-    times, flags = (begun_s, time.time()), ["--cluster"] * options.cluster + ["--kafka"] * options.kafka
+    times = time.time() - outcome.duration_s, time.time()
+    flags = ["--cluster"] * options.cluster + ["--kafka"] * options.kafka
     command = shlex.join(["tools/test", "suite", "--version", options.version, *flags, name])
     flaky = "\n".join(f"FLAKY, passed the second time: {name}.{test}" for test in outcome.flaky)
     results.append(options.record, Result("suite", name, PASSED, *times, flaky, outcome.passed))
