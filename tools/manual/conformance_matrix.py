@@ -17,6 +17,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
@@ -47,6 +48,8 @@ REPORTS: Final = ROOT / ".conformance"
 PUBLISHED: Final = ROOT / "docs" / "conformance"
 NODE_ID: Final = 3000
 SNAPSHOT_BYTES: Final = 5000
+RUNS_AT_ONCE: Final = 4
+"""A run of the suite mostly waits for its target, so two cores are enough for this many."""
 START_S_MAX: Final = 120.0
 START: Final = "./kafka-server-start.sh"
 KAFKA: Final = ("3.4.1", "3.7.2", "3.9.1", "4.1.2", "4.4.0")
@@ -222,7 +225,8 @@ def main() -> int:
 
     With --repeat, rerun the cases instead, and return 1 if a verdict differs from the published one.
     """
-    names = [f"{directory}/{column.name}" for directory, table in TABLES.items() for column in table.columns]
+    targets = {f"{name}/{column.name}": (table, column) for name, table in TABLES.items() for column in table.columns}
+    names = list(targets)
     parser = argparse.ArgumentParser(
         prog="tools/conformance",
         description=(__doc__ or "").partition("\n")[0],
@@ -236,20 +240,32 @@ def main() -> int:
         help="publish nothing: test N times, and exit with 1 unless every verdict is the published one each time",
     )
     args = parser.parse_args()
-    differing = 0
-    for number, name in enumerate(names, 1):
-        if args.only in (None, name):
-            _print_progress(f"{number}/{len(names)} {name}")
-            table = TABLES[name.partition("/")[0]]
-            column = next(each for each in table.columns if name.endswith(f"/{each.name}"))
-            if args.repeat:
-                differing += _repeat(table, column, load(_path(name.partition("/")[0], column)), args.repeat)
-                continue
-            for groups, report in zip(table.parts_of(column), _reports(table, column), strict=True):
-                _write_report(table, column, groups, report)
+    chosen = {name: target for name, target in targets.items() if args.only in (None, name)}
     if not args.repeat:
+        _write_reports(list(chosen.values()))
         _publish()
+        return 0
+    differing = 0
+    for name, (table, column) in chosen.items():
+        _print_progress(name)
+        differing += _repeat(table, column, load(_path(name.partition("/")[0], column)), args.repeat)
     return 1 if differing else 0
+
+
+def _write_reports(targets: Sequence[tuple[Table, Column]]) -> None:
+    """Write the missing reports of all parts of the targets. A failure or Ctrl-C starts no further part."""
+    pool = ThreadPoolExecutor(RUNS_AT_ONCE)
+    try:
+        runs = {
+            pool.submit(_write_report, table, column, groups, report): " ".join([table.cases, column.name, *groups])
+            for table, column in targets
+            for groups, report in zip(table.parts_of(column), _reports(table, column), strict=True)
+        }
+        for number, run in enumerate(as_completed(runs), 1):
+            run.result()
+            _print_progress(f"{number}/{len(runs)} tested: {runs[run]}")
+    finally:
+        pool.shutdown(cancel_futures=True)
 
 
 def _repeat(table: Table, column: Column, earlier: Report, times: int) -> int:
@@ -311,7 +327,9 @@ def _started(
             command += [word for group in groups for word in ("--case", group)]
             command += ["--report", str(report), *(word for word in options if word != without)]
             environment = os.environ | {"PYTHONPATH": str(ROOT)}
-            if subprocess.run(command, cwd=directory, env=environment, check=False).returncode not in (0, 1):
+            done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+            _print_progress(done.stdout + done.stderr)
+            if done.returncode not in (0, 1):
                 raise SystemExit(f"{column.name} could not be tested: see above")
 
         yield run_suite
