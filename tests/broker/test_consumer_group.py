@@ -244,6 +244,7 @@ def test_the_migration_policy_decides_whether_a_group_may_upgrade_or_downgrade(p
             ConsumerGroup.succeeding(classic, driver.environment, 0)
 
 
+@pytest.mark.integration
 def test_a_pattern_prone_to_backtracking_is_matched_in_small_steps():
     """Python's `re` module would not finish matching these patterns."""
     names = ["a" * 248 + "b"] * 20 + ["a" * 249]
@@ -251,6 +252,7 @@ def test_a_pattern_prone_to_backtracking_is_matched_in_small_steps():
     assert len(list(matching("(a?){900}(a?){900}(a?){900}", names[:1]))) > 50, "even one name is matched in parts"
 
 
+@pytest.mark.integration
 def test_a_subscription_regex_may_have_hundreds_of_topic_names_as_alternatives():
     """librdkafka joins all patterns of a subscription into one regex with `|`."""
     tables = [f"dbserver1.inventory.customers_{number:04}" for number in range(800)]

@@ -4,6 +4,8 @@ import pkgutil
 import subprocess
 import sys
 
+import pytest
+
 from pykraft.broker import apis, registry
 
 
@@ -15,6 +17,7 @@ def test_handled_apis_maps_each_api_to_the_module_that_registers_its_handler():
     assert registered == table
 
 
+@pytest.mark.integration
 def test_starting_a_cluster_does_not_import_unused_api_handlers():
     program = (
         "import sys, pykraft.testing\n"

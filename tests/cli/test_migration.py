@@ -326,6 +326,7 @@ def test_c16_status_shows_the_copy_as_blocked_by_scram_users_or_tokens_at_metada
         assert re.search(r"copy +BLOCKED +ZooKeeper has the delegation token gIUbD9FlTd65RugLXNZXiQ", run(*status)[1])
 
 
+@pytest.mark.integration
 def test_l19_status_names_what_blocks_the_metadata_copy(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     load(zookeeper, tree("before"))
     format_directory(tmp_path / "data")

@@ -66,6 +66,7 @@ def test_a_cluster_id_may_begin_with_a_dash(tmp_path: Path) -> None:
             assert f"cluster.id={cluster_id}\n" in (node.folder / "data" / "meta.properties").read_text()
 
 
+@pytest.mark.integration
 def test_zookeeper_keeps_its_tls_port_when_the_lab_starts_it_again(tmp_path: Path, monkeypatch) -> None:
     """The brokers' `zookeeper.connect` has that port."""
     monkeypatch.setattr(Lab, "_jvm", lambda *_: Process("zookeeper", ["true"], tmp_path))

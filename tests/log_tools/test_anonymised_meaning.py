@@ -101,6 +101,7 @@ def decisions(path):
     return [authorizer.authorize(user, host, AclOperation.READ, *resource) for user, host, resource in requests]
 
 
+@pytest.mark.sample(every=4)
 @pytest.mark.parametrize("seed", seeds(40, nightly=500))
 def test_anonymising_changes_no_authorization_decision(tmp_path, seed):
     original, copy = anonymised(tmp_path, generated_records(Random(seed)))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from pykraft.log_tools.json_text import json_text
 
 
+@pytest.mark.integration
 @given(st.text())
 def test_any_valid_unicode_string_round_trips_through_json(value: str) -> None:
     assert (

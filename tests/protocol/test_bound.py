@@ -31,6 +31,7 @@ HEARTBEAT: Final = BrokerHeartbeatRequestData(broker_id=1, broker_epoch=2, curre
 BEFORE: Final = b"before"
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
 def test_version_specific_decoders_and_encoders_behave_like_the_decode_and_encode_methods(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)

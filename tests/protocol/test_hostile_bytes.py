@@ -68,6 +68,7 @@ def same_verdict(cls: type[Message], raw: bytes, version: int) -> bool:
     return False
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
 def test_a_message_truncated_at_any_length_is_a_decode_error(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)
@@ -80,6 +81,7 @@ def test_a_message_truncated_at_any_length_is_a_decode_error(cls: type[Message])
             cls.decode(raw + b"\x00", version)
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
 def test_both_decoders_agree_on_mutated_messages(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)
@@ -92,6 +94,7 @@ def test_both_decoders_agree_on_mutated_messages(cls: type[Message]) -> None:
             same_verdict(cls, raw[:at] + lie + raw[behind:], version)
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
 def test_decoding_false_lengths_uses_memory_in_proportion_to_the_input_size(cls: type[Message]) -> None:
     version = cls.MAX_VERSION

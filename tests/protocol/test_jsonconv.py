@@ -159,6 +159,7 @@ def spots(obj: Any) -> list[tuple[Any, Any]]:
     return found
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
 def test_mutated_json_either_converts_to_a_message_or_raises_json_error(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)

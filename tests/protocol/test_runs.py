@@ -134,6 +134,7 @@ def every_array() -> list[Any]:
     ]
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize(("cls", "path", "version", "struct"), every_array())
 def test_bulk_and_per_element_codecs_agree_on_every_array(
     cls: type[Message], path: tuple[str, ...], version: int, struct: type[AnyStruct], monkeypatch: pytest.MonkeyPatch

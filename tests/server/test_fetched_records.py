@@ -52,6 +52,7 @@ async def leader_with_records(nursery: trio.Nursery, folder: Path) -> Node:
     return node
 
 
+@pytest.mark.integration
 async def test_a_follower_accepts_a_fetch_response_with_a_truncated_last_batch(
     nursery: trio.Nursery, tmp_path: Path
 ) -> None:

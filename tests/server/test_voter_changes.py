@@ -198,6 +198,7 @@ async def test_a_voter_that_rejoins_with_a_new_directory_id_replaces_its_old_vot
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.integration
 async def test_add_raft_voter_responds_before_the_commit_if_ack_when_committed_is_false(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

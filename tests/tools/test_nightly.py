@@ -111,6 +111,7 @@ def test_a_job_that_exceeds_the_time_budget_counts_as_not_run_and_is_scheduled_l
     assert names(plan(entries, history)) == [["short"], ["endless"]]
 
 
+@pytest.mark.integration
 def test_a_test_interrupted_at_the_end_of_the_time_budget_counts_as_not_run_rather_than_failed(
     history, monkeypatch, tmp_path
 ):
