@@ -182,3 +182,9 @@ def test_the_same_nightly_seed_gives_a_hypothesis_test_the_same_examples(tmp_pat
         return re.findall(r"drawn \S+", subprocess.check_output(command, cwd=tmp_path, env=environment, text=True))
 
     assert examples(7) == examples(7) != examples(8)
+
+
+def test_parameter_sets_outside_the_sample_of_ci_run_before_those_that_have_passed_in_ci(history):
+    entries = [Entry("kafka", "a::x"), Entry("integration", "b::x[in-ci]"), Entry("integration", "b::x[other]")]
+    history.save({"a::x": LastRun("passed"), "b::x[in-ci]": LastRun("passed")})
+    assert names(plan(entries, history)) == [["b::x[other]"], ["a::x"], ["b::x[in-ci]"]]

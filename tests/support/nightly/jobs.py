@@ -3,7 +3,7 @@
 from collections import defaultdict
 from typing import NamedTuple
 
-from tests.support.nightly.history import LastRun
+from tests.support.nightly.history import NOT_RUN, LastRun
 from tests.support.results import FAILED
 
 JOB_S_MAX = 180.0
@@ -43,14 +43,16 @@ class Job(NamedTuple):
 def plan(entries, history):
     """Divide the tests in `entries` into jobs, and return these with failed tests first, then the least recently run.
 
-    Among tests that have never run, one parameter set of every function comes before the other sets.
+    Among tests that have never run, one parameter set of every function comes before the other sets. Tests that
+    have passed only in CI follow them.
     """
     has_run = {each.function for each in entries if history[each.name] != LastRun()}
     firsts = {each.function: each for each in reversed(entries) if each.function not in has_run}
 
     def urgency(entry):
         last = history[entry.name]
-        return last.outcome != FAILED, last.tried_s, firsts.get(entry.function) != entry, TIERS.index(entry.tier)
+        is_further_set, has_result = firsts.get(entry.function) != entry, last.outcome != NOT_RUN
+        return last.outcome != FAILED, last.tried_s, is_further_set, has_result, TIERS.index(entry.tier)
 
     groups = defaultdict(list)
     for entry in entries:
@@ -60,7 +62,7 @@ def plan(entries, history):
         else:
             place = entry.file.rpartition("/")[0] if entry.tier == "fast" else entry.file
             is_first = entry.tier == "fast" or firsts.get(entry.function) == entry
-            groups[entry.tier, place, last.outcome == FAILED, last.seed, is_first].append(entry)
+            groups[entry.tier, place, last.outcome, last.seed, is_first].append(entry)
     jobs = [_job(part, history) for group in groups.values() for part in _split(group, history)]
     return sorted(jobs, key=lambda job: min(map(urgency, job.entries)))
 
