@@ -14,11 +14,11 @@ from typing import Final
 
 from pykraft.client.metadata_log import (
     FETCH_WAIT_MS,
-    NO_SNAPSHOT_SERVED,
     SNAPSHOT_RESTARTS_MAX,
     FetchError,
     SnapshotNotFoundError,
     fetch,
+    no_snapshot_served,
     save_snapshot,
 )
 from pykraft.client.quorum import NodeClient
@@ -62,7 +62,7 @@ class LogCopy:
         """The leader's newest snapshot, as last reported in a Fetch response."""
         self._lacks_newest = False
         self._beginnings = 0
-        self._last_failure = ""
+        self._last_failure: FetchError | None = None
 
     @property
     def is_current(self) -> bool:
@@ -118,7 +118,7 @@ class LogCopy:
     async def _begin(self, node: NodeClient, leader_epoch: int) -> None:
         self._beginnings += 1
         if self._beginnings > SNAPSHOT_RESTARTS_MAX:
-            raise CopyError(f"{node.address} {NO_SNAPSHOT_SERVED}{self._last_failure}")
+            raise CopyError(no_snapshot_served(node, self._last_failure))
         if self._has_history and self._leaders_start < self._newest.offset:
             # A Fetch from offset 0 gets the newest snapshot, and one from the log's start needs that of the oldest.
             early = await fetch(node, leader_epoch, self._leaders_start + 1, self._newest.epoch, 0, self.cluster_id)
@@ -132,7 +132,7 @@ class LogCopy:
         try:
             await save_snapshot(node, leader_epoch, self._newest, self.directory)
         except SnapshotNotFoundError as error:
-            self._last_failure = f" (the last failure was: {error})"
+            self._last_failure = error
             raise
         self._restart_at(self._newest)
         self._lacks_newest = False

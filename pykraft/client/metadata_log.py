@@ -43,7 +43,6 @@ SNAPSHOT_RESTARTS_MAX: Final = 5
 """The maximum number of attempts to read the log when the leader keeps deleting the snapshot that is being read."""
 REPLICA_STATE_SINCE: Final = 15
 """The version of Fetch that moves the replica id into ReplicaState. Source: FetchRequest.json."""
-NO_SNAPSHOT_SERVED: Final = "deletes its snapshots faster than they can be read, or fails to serve them: try again"
 
 OnRecord = Callable[[Message, int], None]
 """Called with each metadata record and its offset, in order; the records of a snapshot all have its last offset."""
@@ -63,6 +62,14 @@ class FetchError(PykraftError):
 
 class SnapshotNotFoundError(FetchError):
     """The leader does not have the snapshot, or has deleted it."""
+
+
+def no_snapshot_served(node: NodeClient, last_failure: FetchError | None) -> str:
+    """Return the error message for a leader from which no attempt to fetch a snapshot has succeeded."""
+    detail = "" if last_failure is None else f" (the last failure was: {last_failure})"
+    return (
+        f"{node.address} deletes its snapshots faster than they can be read, or fails to serve them: try again{detail}"
+    )
 
 
 def fetch_request(
@@ -235,6 +242,7 @@ class LogReader:
             raise NodeRequestError(
                 f"{node.address} was just elected and does not know what is committed yet: try again"
             )
+        last_failure = None
         for _attempt in range(SNAPSHOT_RESTARTS_MAX):
             try:
                 while self.next_offset < facts.high_watermark:
@@ -243,9 +251,10 @@ class LogReader:
             except FetchError as error:
                 if error.error_code != ErrorCode.SNAPSHOT_NOT_FOUND:
                     raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
+                last_failure = error
             except (LogError, ProtocolError, ReplayError) as error:
                 raise NodeRequestError(f"the metadata log of {node.address} cannot be replayed: {error}") from error
-        raise NodeRequestError(f"{node.address} {NO_SNAPSHOT_SERVED}")
+        raise NodeRequestError(no_snapshot_served(node, last_failure))
 
     async def _fetch(self, node: NodeClient, facts: QuorumFacts) -> None:
         partition = await fetch(node, facts.leader_epoch, self.next_offset, self._epoch, FETCH_WAIT_MS)

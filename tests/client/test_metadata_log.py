@@ -2,7 +2,15 @@
 
 import pytest
 
-from pykraft.client.metadata_log import SNAPSHOT_BYTES_MAX, FetchError, download_snapshot
+from pykraft.client.metadata_log import SNAPSHOT_BYTES_MAX, FetchError, download_snapshot, read_image
+from pykraft.client.quorum import NodeRequestError, QuorumFacts
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.fetch_response import (
+    FetchableTopicResponse,
+    FetchResponseData,
+    PartitionData,
+    SnapshotId,
+)
 from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
 
 
@@ -23,3 +31,18 @@ async def test_a_snapshot_is_downloaded_in_consecutive_chunks():
 async def test_downloading_a_truncated_or_oversized_snapshot_raises_fetch_error(size, message):
     with pytest.raises(FetchError, match=message):
         await download(b"abcdefg", size)
+
+
+@pytest.mark.parametrize("error", [ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.SNAPSHOT_NOT_FOUND])
+async def test_the_error_for_a_snapshot_that_is_never_served_names_the_leaders_error_code(error):
+    class Leader:
+        address = "leader:9093"
+
+        async def ask(self, request, response_type):
+            if response_type is not FetchResponseData:
+                return response_type(error_code=error)
+            partition = PartitionData(snapshot_id=SnapshotId(10, 1))
+            return FetchResponseData(responses=[FetchableTopicResponse(partitions=[partition])])
+
+    with pytest.raises(NodeRequestError, match=error.name):
+        await read_image(Leader(), QuorumFacts(1, 1, 10, {}, {}), lambda record, offset: None)
