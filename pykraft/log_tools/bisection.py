@@ -107,15 +107,18 @@ def candidates(
     """
     found = Candidates(points := array("q"), {})
     names: dict[Uuid, str] = {}
+    start, offset, is_open = None, log.start_offset - 1, False
     if log.start_offset > 0:  # The cluster is known from the oldest snapshot on.
         oldest_offset, names = _oldest_snapshot(log)
+        if log.has_records_up_to(oldest_offset):
+            start, offset = log.place_of(oldest_offset + 1), oldest_offset
         if first is None or first <= oldest_offset:
             if first != oldest_offset:
                 note_early_records(log, "the search", oldest_offset)
             first = oldest_offset
             points.append(first)
-    is_open, offset = False, log.start_offset - 1
-    for logged in log.batches(progress, no_ops="last"):
+    ends_by_snapshot = last is not None and last <= offset
+    for logged in () if ends_by_snapshot else log.batches(progress, start=start, no_ops="last"):
         header = logged.batch.header
         if last is not None and logged.skipped and header.base_offset > last and not is_open:
             points.append(last)
@@ -131,7 +134,7 @@ def candidates(
         if last is not None and offset >= last:
             break
     else:
-        if last is not None:
+        if last is not None and last > offset:
             raise NotALogError(f"{log.root} has no offset {last}: it ends with {offset}")
     if not points or (first is not None and last is not None and first > last):
         raise NotALogError(f"{log.root} has no batch that ends between offsets {first} and {last}")

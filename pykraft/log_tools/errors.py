@@ -23,16 +23,27 @@ class NotALogError(LogError):
 
 
 class DamagedLogError(CorruptLogError):
-    """A log is damaged before its end. `later` is a snapshot from after the damaged offset, if there is one."""
+    """A log is damaged before its end. `later` is a snapshot from after the damaged offset, if there is one.
+
+    The damage `is_early` if it precedes the oldest snapshot of a trimmed log, where no image can be built.
+    """
 
     def __init__(
-        self, path: Path, offset: int, damage: CorruptBatchError, start_offset: int, later: Path | None
+        self,
+        path: Path,
+        offset: int,
+        damage: CorruptBatchError,
+        start_offset: int,
+        later: Path | None,
+        *,
+        is_early: bool = False,
     ) -> None:
         super().__init__(path, offset, damage.position, damage.reason)
         last = offset - 1
         remedy = "there is nothing before it"
         if last >= start_offset:
-            remedy = f"up to offset {last} it can be read (`pykraft log image --until {last}`)"
+            command = "history" if is_early else "image"
+            remedy = f"up to offset {last} it can be read (`pykraft log {command} --until {last}`)"
         elif isinstance(damage, MisplacedBatchError):
             remedy += "; `pykraft log image --salvage` reads a log that begins later than its name says"
         if later is not None:

@@ -118,6 +118,8 @@ class History:
         self._log = log
         begin = BatchLocation(log.segments[0], 0, log.start_offset) if log.segments else None
         start = Playback(log, Window(), None, is_whole=True)
+        if log.has_records_up_to(start.image.offset):
+            begin = log.place_of(start.image.offset + 1)
         self._keyframes, self.first_voters = [_Keyframe(-1, start.image, begin)], start.voters
         player = _Player(self._keyframes[0], observer, watch)
         while True:

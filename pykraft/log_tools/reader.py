@@ -243,7 +243,8 @@ class StoredLog:
         """Raise DamagedLogError unless the bad batch, at offset `expected`, is an incomplete append at the end."""
         if path != self.segments[-1] or not is_unfinished(path, bad.position, expected):
             later = next((found.path for found in self.checkpoints[::-1] if found.end.offset > expected), None)
-            raise DamagedLogError(path, expected, bad, self.start_offset, later) from bad
+            is_early = self.start_offset > 0 and later is not None and not self.starting_points(expected - 1)
+            raise DamagedLogError(path, expected, bad, self.start_offset, later, is_early=is_early) from bad
         if not is_live:
             warn_once(f"{path} ends at byte {bad.position} with an incomplete append, which is skipped: {bad.reason}")
 
@@ -453,7 +454,8 @@ class Replay:
                 remedy = f"it has only snapshots, so give one of the offsets {offsets}"
             elif points := log.starting_points():
                 remedy = f"its earliest point is offset {points[-1].end.offset - 1}"
-                if log.has_records_up_to(points[-1].end.offset - 1):
+                precedes_records = until is not None and until < log.start_offset
+                if not precedes_records and log.has_records_up_to(points[-1].end.offset - 1):
                     remedy += f"; {EARLY_REMEDY}"
             raise NotALogError(
                 f"{log.root} begins at offset {log.start_offset} and has no checkpoint to begin with for {what}:"

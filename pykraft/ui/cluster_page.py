@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from itertools import takewhile
@@ -26,7 +26,7 @@ from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History, Series
 from pykraft.log_tools.playback import Entry, Step
 from pykraft.log_tools.points import Window, end_of
-from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.log_tools.reader import LoggedBatch, Progress, StoredLog
 from pykraft.log_tools.text.source import coverage_of
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.change_index import ChangeIndex
@@ -117,7 +117,9 @@ class ClusterPage:
 
         @cache
         def tracker() -> HealthTracker:
-            health = Tracking(Window()).begin(log, history.first_image, history.first_voters, progress)
+            health = Tracking(Window()).begin(
+                log, history.first_image, history.first_voters, progress, self._silences.watched
+            )
             self._note = early_records_note(log, "The timeline", history.first_image.offset)
             self._trackers = [(-1, health.copy())]
             return health
@@ -130,7 +132,11 @@ class ClusterPage:
             health.add(entry, image)
             self._index.note(entry)
 
-        for step in history.read(log, progress, as_series=True, observer=observe, watch=self._silences.watched):
+        def watch(batches: Iterable[LoggedBatch], image: MetadataImage) -> Iterator[LoggedBatch]:
+            tracker()  # The pauses before the oldest snapshot come first.
+            return self._silences.watched(batches, image)
+
+        for step in history.read(log, progress, as_series=True, observer=observe, watch=watch):
             if isinstance(step, Series):
                 self._tracks.add_series(step)
                 self._index.add_series(step)

@@ -7,6 +7,7 @@ import pytest
 from pykraft import open_log
 from pykraft.cli.main import main
 from pykraft.log.errors import LogError
+from pykraft.log_tools.bisection import candidates
 from pykraft.log_tools.follow import follow
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.points import Window
@@ -132,10 +133,60 @@ def test_a_log_that_begins_inside_a_transaction_has_its_changes_unless_it_is_abo
     assert [*open_log(log.trimmed(tmp_path / "trimmed")).history()] == [*open_log(log.path).history(start=start)]
 
 
-def test_damage_before_the_snapshot_only_warns_and_the_elections_around_it_are_found(incident, caplog):
+@pytest.fixture
+def damaged(incident):
+    """Damage the record between the incident's elections, and return its offset."""
     [segment] = incident.path.glob("*.log")
     segment.write_bytes(segment.read_bytes().replace(b"retention", b"detention", 1))
-    damaged, trimmed = incident.elections[1] - 1, open_log(incident.path)
+    return incident.elections[1] - 1
+
+
+def page_of(path):
+    page = ClusterPage(Reading("log"))
+    page.read_once(open_log(path).reader, lambda done, total: None)
+    return to_html(page.show({}).nodes)
+
+
+def test_the_page_reaches_the_end_despite_damage_before_the_snapshot(incident, damaged):
+    assert "Topic last created" in page_of(incident.path)
+
+
+def test_a_bisection_ignores_damage_before_the_snapshot(incident, damaged, log):
+    reader = open_log(incident.path).reader
+    assert [*candidates(reader)[0]] == [incident.snapshot, log.offset]
+    assert [*candidates(reader, last=incident.snapshot)[0]] == [incident.snapshot]
+
+
+def test_diagnose_says_that_it_reports_only_unclean_elections_before_damage(incident, damaged, caplog):
+    open_log(incident.path).diagnose()
+    assert f"up to offset {damaged - 1}, only unclean elections" in caplog.text
+
+
+def test_the_error_for_damage_before_the_snapshot_does_not_recommend_an_image_there(incident, damaged):
+    with pytest.raises(LogError, match=f"`pykraft log history --until {damaged - 1}`"):
+        [*open_log(incident.path)]
+    assert [*open_log(incident.path).history(until=damaged - 1)]
+
+
+def test_the_error_for_an_offset_before_all_records_does_not_recommend_the_history(incident):
+    with pytest.raises(LogError, match="begins at offset") as raised:
+        next(open_log(incident.path).history(until=1))
+    assert "log history" not in str(raised.value)
+
+
+@pytest.mark.parametrize("stopped", [(1,), (1, 2, 3)])
+def test_the_page_reports_an_early_pause_as_an_outage_only_if_a_broker_was_running(log, tmp_path, stopped):
+    log.roll()
+    log.add(*(broker(key, fenced=1) for key in stopped))
+    log.idle(5)
+    log.elect(100, after_s=100)
+    log.add(*(broker(key, fenced=-1) for key in stopped))
+    log.snapshot()
+    assert ("no working controller" in page_of(log.trimmed(tmp_path / "trimmed"))) == (stopped == (1,))
+
+
+def test_damage_before_the_snapshot_only_warns_and_the_elections_around_it_are_found(incident, damaged, caplog):
+    trimmed = open_log(incident.path)
     assert [each.offset for each in trimmed.diagnose()] == incident.elections
     assert f"offsets {damaged} to {damaged}" in caplog.text
     assert [(each.kind, each.new) for each in trimmed.history(config="retention.ms")] == [("first-seen", "6")]
@@ -172,9 +223,7 @@ def test_a_command_says_from_where_its_result_is_complete(incident, log, words, 
 
 
 def test_the_page_has_the_early_events_and_says_where_its_timeline_begins(incident):
-    page = ClusterPage(Reading("log"))
-    page.read_once(open_log(incident.path).reader, lambda done, total: None)
-    html = to_html(page.show({}).nodes)
+    html = page_of(incident.path)
     assert "2 partitions had an unclean election" in html
     assert incident.point in html
 

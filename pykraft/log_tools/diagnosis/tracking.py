@@ -9,6 +9,7 @@ from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.diagnosis.partition_health import Loss
 from pykraft.log_tools.early.stretches import stretches_before
+from pykraft.log_tools.errors import warn_once
 from pykraft.log_tools.playback import Entry, Watch
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import Progress, StoredLog
@@ -43,6 +44,11 @@ class Tracking:
             if stretch.image.offset == image.offset and stretch.image.brokers.keys() == image.brokers.keys():
                 health.resume(stretch.image, image, voters)
                 return health
+            if (last := stretch.image.offset) >= stretch.start.offset:
+                warn_once(
+                    f"{log.root}: of the events from offset {stretch.start.offset} up to offset {last}, only unclean"
+                    " elections are reported. `pykraft log history` lists the other changes"
+                )
             unclean = {key: loss for key, loss in health.partitions.unclean.items() if key[0] in image.topics_by_id}
         health = HealthTracker(image, voters, self._static_min_isr)
         health.partitions.unclean = unclean
