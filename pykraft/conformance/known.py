@@ -14,7 +14,7 @@ from typing import Final, Self
 
 from pykraft.common.formats import check_format_version
 from pykraft.common.user_files import UserFileError, read_text
-from pykraft.conformance.report import Result, Target, Verdict, outcome
+from pykraft.conformance.report import Result, Target, Verdict, differences, outcome
 
 KNOWN: Final = Path(__file__).with_name("known")
 FORMAT: Final = 1
@@ -27,6 +27,7 @@ SHOWN_CHARACTERS_MAX: Final = 40
 _CASE_ID: Final = re.compile(r"[A-Z]-[A-Z]{1,9}-[0-9A-Z]{1,9}")
 _PATTERN: Final = re.compile(r"(?=[A-Za-z]-|.*[*?\]])[\w*?\[\]!,-]{1,80}")
 """Matches the other entries that --case accepts: a group, an id in lower case, or a shell pattern."""
+_NUMBERS_AND_IDS: Final = re.compile(r"(?<=topic id: )[\w-]+|\d+(, \d+)*")
 
 log = logging.getLogger(__name__)
 
@@ -54,33 +55,13 @@ RELAXED_GROUPS: Final = ("C-MIG", "C-GEN")
 
 The cases of each share one run, so a correction of that run can affect any of them.
 """
-_LOSES_ROLES: Final = "B-APP-01 B-APP-02 B-APP-06"
-_LOSES_ZK_ROLES: Final = "Z-LSR-01 Z-LSR-02 Z-UMR-05 Z-STP-01 Z-STP-02"
-SET_UP_TESTED_BY: Final = {
-    "B-APP-12": _LOSES_ROLES,
-    "B-APP-13": f"{_LOSES_ROLES} B-ISR-03",
-    "B-APP-14": _LOSES_ROLES,
-    "B-APP-15": f"{_LOSES_ROLES} B-ISR-02",
-    "B-DIR-04": "B-APP-01 B-APP-06 B-DIR-01",
-    "B-SHD-07": "B-APP-01 B-ISR-03 B-SHD-01",
-    "Z-UMR-07": "Z-UMR-02 Z-UMR-04 Z-LSR-01",
-    "Z-UMR-08": "Z-UMR-02 Z-UMR-04 Z-LSR-01",
-    "Z-LSR-09": "Z-LSR-01 Z-LSR-03 Z-LSR-07",
-    "Z-LSR-10": "Z-LSR-01 Z-LSR-03",
-    "Z-LSR-11": "Z-LSR-02 Z-STP-02",
-    "Z-LSR-12": "Z-LSR-01 Z-LSR-08",
-    "Z-STP-10": "Z-LSR-01 Z-STP-01",
-    "Z-STP-11": _LOSES_ZK_ROLES,
-    "Z-STP-12": f"{_LOSES_ZK_ROLES} Z-STP-06",
-    "Z-STP-13": _LOSES_ZK_ROLES,
-    "Z-STP-14": f"{_LOSES_ZK_ROLES} Z-STP-06",
-    "Z-STP-15": "Z-LSR-01 Z-LSR-02 Z-STP-06 Z-STP-07",
-    "C-MIG-59": "C-MIG-27 C-MIG-28 C-MIG-31",
-}
-"""For each case that was added to a released suite, the older cases that test the steps of its set-up.
-
-If its set-up fails and one of those is a known failure, the case is skipped: the fault is already on the user's list.
-"""
+ADDED: Final = frozenset(
+    """
+    B-APP-12 B-APP-13 B-APP-14 B-APP-15 B-DIR-04 B-SHD-07 C-MIG-59 Z-UMR-07 Z-UMR-08 Z-LSR-09 Z-LSR-10 Z-LSR-11 Z-LSR-12
+    Z-STP-10 Z-STP-11 Z-STP-12 Z-STP-13 Z-STP-14 Z-STP-15
+    """.split()  # noqa: SIM905 - a table
+)
+"""The ids of the cases that were added to a released suite, so that an older known-failures file cannot list them."""
 
 
 @dataclass
@@ -111,16 +92,11 @@ class KnownFailures:
     def apply(self, result: Result, wider_ids: Collection[str] = ()) -> None:
         """Mark a listed failure as KNOWN. If the list is strict, a listed case that passes fails or warns.
 
-        A case also counts as listed if one of `wider_ids` is. See SET_UP_TESTED_BY for the cases that are skipped.
+        A case also counts as listed if one of `wider_ids` is.
         """
         notes = [self.listed[id_] for id_ in (result.id, *wider_ids) if id_ in self.listed]
         is_listed = bool(notes)
-        older = [id_ for id_ in SET_UP_TESTED_BY.get(result.id, "").split() if id_ in self.listed]
-        if result.step is not None and older and not is_listed:
-            result.reason = f"{result.step} fails, and {older[0]} is a known failure: {outcome(result)}"
-            result.verdict, result.cause, result.rows = Verdict.SKIP, None, []
-            result.step = result.expected = result.got = None
-        elif result.verdict is Verdict.FAIL and (is_listed or self.accepts_new_failures):
+        if result.verdict is Verdict.FAIL and (is_listed or self.accepts_new_failures):
             result.verdict, result.reason = Verdict.KNOWN, next(filter(None, notes), None)
         elif result.verdict is Verdict.PASS and is_listed and self.is_strict:
             is_relaxed = result.id in RELAXED or result.group in RELAXED_GROUPS
@@ -130,6 +106,18 @@ class KnownFailures:
             result.reason = (
                 f"the case {passes}, but is a known failure: remove it from the list, or use --rewrite-known"
             )
+
+    def skip_known_set_ups(self, results: Collection[Result], earlier: Collection[Result]) -> None:
+        """Skip each ADDED case in `results` whose set-up has failed like a listed case, there or in `earlier`."""
+        listed = {each.id: _symptoms(each) for each in (*earlier, *results) if each.id in self.listed}
+        for result in results:
+            is_unlisted = result.id not in self.listed and result.verdict is not Verdict.KNOWN
+            if result.id in ADDED and is_unlisted and result.step is not None and (symptoms := _symptoms(result)):
+                alike = next((id_ for id_, known in listed.items() if symptoms <= known), None)
+                if alike is not None:
+                    result.reason = f"{result.step} fails like the known failure {alike}: {outcome(result)}"
+                    result.verdict, result.cause, result.rows = Verdict.SKIP, None, []
+                    result.step = result.expected = result.got = None
 
     def write(self, path: Path, results: Collection[Result]) -> None:
         """Write this run's failures to the file, and keep the entries of cases that did not run. Raises OSError.
@@ -144,6 +132,11 @@ class KnownFailures:
                 notes[result.id] = " ".join(note.splitlines())
         lines = [f"{id_}  # {note}" if note else id_ for id_, note in sorted(notes.items())]
         path.write_text("\n".join([f"{HEADER} {FORMAT}", *lines, ""]), "utf-8")
+
+
+def _symptoms(result: Result) -> set[str]:
+    """Return a result's failed comparisons without the numbers and ids, which differ from case to case."""
+    return {_NUMBERS_AND_IDS.sub("N", f"{row.field}: {row.expected}: {row.actual}") for row in differences(result)}
 
 
 def _read(path: Path, *, warn: bool = True) -> dict[str, str]:

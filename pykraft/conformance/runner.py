@@ -269,6 +269,7 @@ async def _run_groups(
                 loss = f"target ended by itself during or before {_last_cases([*results, *group_results])}"
                 watcher.exited(f"The {loss}: {ended}")
                 group_results[-1] = _failed_by_exit(group_results[-1], ended, f"the {loss}")
+        known.skip_known_set_ups(group_results, earlier=results)
         watcher.ends(group, group_results)
         results += group_results
     return results

@@ -7,6 +7,8 @@ in the bundled list for Apache Kafka may pass.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,6 +18,8 @@ from pykraft.common.formats import FormatVersionError
 from pykraft.common.user_files import UserFileError
 from pykraft.conformance import causes, controller, known
 from pykraft.conformance.abilities import abilities, heading_of
+from pykraft.conformance.broker import shutdown
+from pykraft.conformance.case import require, setting_up
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.known import RELAXED, KnownFailures
 from pykraft.conformance.report import Verdict, load, result
@@ -195,21 +199,52 @@ def applied(case_id, verdict, listed, **fields):
     return found
 
 
+async def run_shutdown_cases(path, older_got, step="stopping", *, rewrite=False):
+    """Return the exit code of a run in which the new B-SHD-07 fails, and then B-SHD-01 if it has an `older_got`."""
+
+    async def check(got, step, _target):
+        with setting_up(step):
+            require(got is None, "broker", "a heartbeat", got)
+
+    checks = {"B-SHD-07": partial(check, "none within 2 s", step), "B-SHD-01": partial(check, older_got, None)}
+    cases = [replace(case, check=checks[case.id]) for case in shutdown.GROUP if case.id in checks]
+    output = Output(known_failures=path, rewrite_known=rewrite)
+    return await run_suite([replace(shutdown.GROUP, cases=cases)], Nothing(), Selection(), output, [])
+
+
 @pytest.mark.parametrize(
-    ("listed", "step", "verdict"),
+    ("older_got", "step", "code"),
     [
-        (["B-SHD-01"], "stopping", Verdict.SKIP),
-        (["B-SHD-01"], None, Verdict.FAIL),
-        (["B-PID-01"], "stopping", Verdict.FAIL),
-        (["B-SHD-01", "B-SHD-07"], "stopping", Verdict.KNOWN),
+        ("none within 10 s", "stopping", 0),
+        ("none within 2 s", None, 1),
+        ("an exit", "stopping", 1),
+        (None, "stopping", 1),
     ],
+    ids=["the same failure", "not in the set-up", "another failure", "the listed case passes"],
 )
-def test_a_new_case_is_skipped_only_if_its_set_up_fails_and_a_case_about_that_set_up_is_listed(listed, step, verdict):
-    assert applied("B-SHD-07", Verdict.FAIL, listed, step=step).verdict is verdict
+async def test_a_new_case_is_skipped_only_if_its_set_up_fails_like_a_listed_case(tmp_path, older_got, step, code):
+    (path := tmp_path / "known.txt").write_text("B-SHD-01\n")
+    assert await run_shutdown_cases(path, older_got, step) == code
 
 
-def test_the_table_of_set_ups_names_only_existing_cases():
-    Selection().require(all_groups(), " ".join([*known.SET_UP_TESTED_BY, *known.SET_UP_TESTED_BY.values()]).split())
+@pytest.mark.parametrize("older_got", ["none within 2 s", None])
+async def test_a_rewritten_list_has_a_new_case_whose_set_up_fails(tmp_path, older_got):
+    (path := tmp_path / "known.txt").write_text("B-SHD-01\n")
+    assert await run_shutdown_cases(path, older_got, rewrite=True) == 0
+    assert "B-SHD-07" in KnownFailures.of_file(path).listed
+    assert await run_shutdown_cases(path, older_got) == 0
+
+
+def test_failures_that_differ_only_in_topic_ids_and_broker_ids_are_the_same():
+    older = applied("C-MIG-27", Verdict.FAIL, ["C-MIG-27"], expected="{topic id: a-B, ISR: [1]}", got="none")
+    new = applied("C-MIG-59", Verdict.FAIL, [], step="leading", expected="{topic id: c_D, ISR: [2, 3]}", got="none")
+    KnownFailures({"C-MIG-27": ""}).skip_known_set_ups([new], earlier=[older])
+    assert new.verdict is Verdict.SKIP
+    assert new.reason.startswith("leading fails like the known failure C-MIG-27")
+
+
+def test_the_added_cases_exist():
+    Selection().require(all_groups(), known.ADDED)
 
 
 @pytest.mark.parametrize("case_id", ["C-PID-01", "C-REG-01"])
