@@ -97,14 +97,18 @@ async def _waiting_produce(broker: Broker, partitions: Sequence[Topic]) -> Check
     value = b"not replicated"
 
     async def is_appended(partition: Topic) -> None:
-        response = await partition.fetch(replica_id=PEER_ID)  # A Fetch from offset 0 acknowledges no record.
-        expect(response, error_code=ErrorCode.NONE, high_watermark=0)
+        # A broker may return one batch at a time. The fetch from offset 1 is only the second choice, because it
+        # commits the earlier record, which can end the waiting Fetch of a broker that ignores MinBytes.
+        offset = 0 if trio.current_time() < second_choice_s else 1
+        response = await partition.fetch(offset, replica_id=PEER_ID)
+        expect(response, error_code=ErrorCode.NONE, high_watermark=one_of(*range(offset + 1)))
         require(value in (response.records or b""), f"records of {partition}", "the produced record", "others")
 
     waiting = {
         partition: await _send_only(broker, partition.produce_request(value, ALL, WAIT_MS), PRODUCE_VERSIONS)
         for partition in partitions
     }
+    second_choice_s = trio.current_time() + min(broker.settings.quiet_s, broker.settings.timeout_s / 2)
     for partition in partitions:
         await broker.eventually(partial(is_appended, partition))
 

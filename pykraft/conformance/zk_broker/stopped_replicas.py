@@ -170,7 +170,7 @@ async def stale(broker: ZkBroker) -> None:
 async def newer(broker: ZkBroker) -> None:
     async def change(leader_epoch: int) -> StopReplicaRequestData:
         await assign(broker, "newer LeaderEpoch", dict.fromkeys(partitions, Role(leader_epoch)))
-        return stop_replica(dict.fromkeys(partitions, (leader_epoch + 1, True)))
+        return stop_replica(dict.fromkeys(partitions, (leader_epoch, True)))
 
     partitions = await led(broker, is_one_enough=True)
     await expect_newer_epochs_applied(broker, change, lambda _: expect_not_served(partitions))
