@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final
+from unittest.mock import patch
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.broker.clients import ClientService
@@ -85,6 +86,7 @@ class ZkModeApis:
         self._has_kraft_controller = False
         clients.channel.send = partial(self._alter_partition, clients.channel.send)
         clients.forwarder.send = partial(self._forward, clients.forwarder.send)
+        self._manager.isr_proposals = partial(self._isr_proposals, self._manager.isr_proposals)
         self._handlers |= {
             ApiKey.METADATA: self._metadata,
             ApiKey.CREATE_TOPICS: self._create_topics,
@@ -98,6 +100,11 @@ class ZkModeApis:
         if request.API_KEY == ApiKey.ALTER_PARTITION and not self._has_kraft_controller:
             return response_class(request.API_KEY)(error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
         return await send(connection, request, *arguments, **options)
+
+    def _isr_proposals(self, isr_proposals):
+        """Return the ISR changes, also for a topic that UpdateMetadata has deleted and that awaits StopReplica."""
+        with patch.dict(self._topic_ids, {replica.topic: key.topic_id for key, replica in self.replicas.items()}):
+            return isr_proposals()
 
     async def _forward(self, send, request):
         """Forward AllocateProducerIds or Envelope, or reject it if no KRaft controller has taken over yet."""

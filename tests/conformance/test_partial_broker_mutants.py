@@ -171,6 +171,13 @@ def test_a_broker_that_serves_only_each_topics_first_partition_passes_the_stop_r
     assert result.reason.startswith("ran without further partitions")
 
 
+def test_a_broker_that_keeps_a_deleted_topics_replica_fails_for_its_alter_partition_retries(tmp_path):
+    mutant = on("StopReplica", change_request=deletes_in(*range(10)))  # A deletion has a negative epoch.
+    (result,) = trio.run(run_cases, tmp_path, "Z-STP-14", mutant, 5.0).results
+    duty = "after a topic's deletion, the broker has to stop retrying AlterPartition"
+    assert [(row.part, row.actual) for row in result.rows] == [(duty, "further requests")]
+
+
 def test_an_injected_response_delay_does_not_count_towards_the_brokers_timeout(tmp_path):
     """The case delays a response by up to 2.1 s (3.5 times `quiet_s`), and must pass with a timeout of 2 s."""
     (result,) = trio.run(run_cases, tmp_path, "B-FLT-03", None, 2.0, 0.6).results
