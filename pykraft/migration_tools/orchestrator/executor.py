@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 import trio
 
-from pykraft.client.quorum import call_election, connected_to_leader
+from pykraft.client.quorum import NodeRequestError, call_election, connected_to_leader
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.leaders_log import CONTROLLER_TIMEOUT_S
 from pykraft.migration_tools.orchestrator import leaderships, partitions, placeholders
@@ -31,7 +31,7 @@ from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.port import ZooKeeperPort
 
 NOTIFY_TIMEOUT_S: Final = 60.0
-_UNREGISTERED_OR_RETRIED: Final = (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED, ErrorCode.NOT_CONTROLLER)
+_UNREGISTERED: Final = (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED)
 
 
 class Executor:
@@ -122,7 +122,9 @@ class Executor:
         async with connected_to_leader(addresses, CONTROLLER_TIMEOUT_S, self._cluster.security) as (node, _):
             for broker_id in broker_ids:
                 code = (await node.ask(UnregisterBrokerRequestData(broker_id), UnregisterBrokerResponseData)).error_code
-                if code not in _UNREGISTERED_OR_RETRIED:
+                if code == ErrorCode.NOT_CONTROLLER:  # The runner tries again, until its timeout.
+                    raise NodeRequestError(f"{node.address} rejects UnregisterBroker with {error_name(code)}")
+                if code not in _UNREGISTERED:
                     raise ChangeError(
                         f"{node.address} rejects UnregisterBroker with {error_name(code)}: give `command_config` a user"
                         f" who may alter the cluster, or run `kafka-cluster unregister --id {broker_id}` as such a user"

@@ -5,6 +5,7 @@ import shutil
 import pytest
 from msgspec.structs import replace
 
+from pykraft.common.polling import poll
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration_tools.directory_history import DirectoryHistory
 from pykraft.migration_tools.findings import Acceptances
@@ -20,6 +21,7 @@ from pykraft.testing import ControllerError, WaitTimeoutError, kafka_migration
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.port import Create
+from tests.migration_tools.dual_write import DEADLINE_S
 from tests.migration_tools.images import broker, image_of
 from tests.migration_tools.orchestrator.model_cluster import Cluster
 
@@ -106,6 +108,27 @@ def test_a_removed_broker_is_unregistered_once_it_has_no_replicas(m, stage):
         m.advance("finalized")
     m.controller.delete_topic("orders")
     m.advance("finalized")
+    assert m.controller.read(lambda image: list(image.brokers)) == [1]
+
+
+@pytest.mark.integration
+def test_an_unregistration_that_keeps_getting_not_controller_times_out_with_that_error(m):
+    def report(line):
+        assert line not in lines, "each attempt is printed"
+        lines.append(line)
+
+    lines = []
+    m.advance("dual-write")
+    m.controller.delete_topic("orders")
+    m.broker(2).stop()
+    plan_brokers(m, 1)
+    assert poll(lambda: m.controller.read(lambda image: image.brokers[2].fenced), DEADLINE_S)
+    rule = m.controller.on("UnregisterBroker", error="NOT_CONTROLLER", times=None)
+    assert m._stages.run("dual-write", report, 0.5).outcome == "timed-out"
+    assert "NOT_CONTROLLER" in lines[-2]
+    rule.remove()
+    m.controller.on("UnregisterBroker", error="NOT_CONTROLLER", times=1)
+    m.advance("dual-write")
     assert m.controller.read(lambda image: list(image.brokers)) == [1]
 
 
