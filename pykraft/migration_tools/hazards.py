@@ -46,8 +46,8 @@ _KEEPS_ITS_LOG: Final = (
     " keeps these records at every restart. In KRaft mode it can reject the logins of all other SCRAM users"
 )
 _IF_HARMLESS: Final = (
-    "Accept this id only if no such credential was deleted since the copy, if all brokers run Kafka 3.7.1 or later, or"
-    " if each older broker's directory __cluster_metadata-0 was removed after the trimming"
+    "Accept this finding's id only if no such credential was deleted since the copy, if all brokers run Kafka 3.7.1 or"
+    " later, or if each older broker's directory __cluster_metadata-0 was removed after the trimming"
 )
 _ENDLESS_SYNC: Final = (
     "cannot be stored in ZooKeeper. Kafka's controller fails on it in the sync after its election, and ZooKeeper-mode"
@@ -108,7 +108,8 @@ def kept_deletions(credentials: Collection[ScramKey] | None) -> Iterator[Finding
                 Severity.BLOCKER,
                 f"the {mechanism} credential of {one_line(some(users, USERS_NAMED_MAX))}",
                 f"may have been deleted {_KEEPS_ITS_LOG}",
-                f"{_password_repair('each named user', mechanism)}. {_IF_HARMLESS}",
+                f"{_password_repair('each named user', mechanism)}. If `run` then finds that this credential differs"
+                f" from the baseline, accept that difference. {_IF_HARMLESS}",
                 finding_id(f"{UNCHECKED_ID}:users:{mechanism}", *users),
             )
 

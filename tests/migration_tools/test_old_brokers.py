@@ -7,9 +7,10 @@ import pytest
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.image.model import ZkMigrationState
+from pykraft.image.model import ScramKey, ZkMigrationState
 from pykraft.migration_tools import broker_releases
 from pykraft.migration_tools.findings import Acceptances, blockers
+from pykraft.migration_tools.hazards import kept_deletions
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.status import StatusFacts
 from pykraft.migration_tools.status_facts import with_hazards
@@ -106,3 +107,8 @@ async def test_an_accepted_id_does_not_cover_another_user(cluster):
 async def test_users_that_cannot_be_listed_block_with_an_id_of_their_own(cluster):
     cluster.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users"))
     assert await cluster.blocking_ids() == ["not-compared:replayed-log:users:unreadable"]
+
+
+def test_the_repair_says_to_accept_the_difference_that_it_can_cause_in_the_baseline():
+    (finding,) = kept_deletions([ScramKey(1, "bob")])
+    assert "accept that difference" in finding.remedy
