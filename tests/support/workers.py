@@ -23,8 +23,8 @@ def workers(machine):
     """Return three pytest worker counts: for the quick tests, for all tests without a JVM, and for tests with a JVM."""
     # Many heavy tests wait for a timeout, so two share a core. The quick tests do not.
     without_jvm = min(machine.cores * 2, machine.memory_bytes // WORKER_BYTES, WORKERS_MAX)
-    # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for three.
-    with_jvm = min(machine.cores * 3 // 2, math.ceil(machine.memory_bytes / JVM_WORKER_BYTES), WORKERS_MAX)
+    # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for four.
+    with_jvm = min(machine.cores * 2, math.ceil(machine.memory_bytes / JVM_WORKER_BYTES), WORKERS_MAX)
     return max(min(machine.cores, without_jvm), 1), max(without_jvm, 1), with_jvm
 
 
