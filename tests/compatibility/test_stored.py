@@ -54,7 +54,10 @@ from tools.release_history import releases
 
 
 def since(release):
-    return pytest.mark.parametrize("stored", [later.commit for later in releases.since(release)], indirect=True)
+    """Run a test on the samples of a release and of all later ones. Only the last release's can be in the fast tier."""
+    *earlier, last = (each.commit for each in releases.since(release))
+    repetitions = [pytest.param(commit, marks=pytest.mark.integration) for commit in earlier]
+    return pytest.mark.parametrize("stored", [*repetitions, last], indirect=True)
 
 
 every_release = since("0.1.0")

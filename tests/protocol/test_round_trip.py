@@ -45,6 +45,7 @@ def test_every_version_round_trips(cls: type[Message]) -> None:
             check(cls, version, rng)
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
 def test_every_version_round_trips_through_json(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)

@@ -19,6 +19,7 @@ CAUGHT_DEFECTS = {"a_half_done_copy_is_left_open": pytest.mark.defect("a transac
 """The pytest marks for injected bugs that pykraft itself notices and logs."""
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.integration
 @pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("scenario", SCENARIOS)

@@ -131,6 +131,7 @@ def test_the_pipelining_case_detects_a_fault_that_begins_after_the_first_burst_o
     assert code == 1
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("name", FAULTS)
 def test_the_report_groups_the_failures_from_one_proxy_fault_under_a_single_cause(run_with, monkeypatch, name):
     fault, selected, denied = FAULTS[name]
