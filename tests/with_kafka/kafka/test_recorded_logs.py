@@ -59,7 +59,6 @@ def elect_uncleanly(node, cluster_id):
         set_fenced(2, False)
 
 
-@pytest.mark.nightly
 def test_diagnose_names_an_unclean_election_after_kafka_has_trimmed_the_log(lab):
     """Kafka trims its log once a minute. By then, the election's segment is the active one and stays."""
     settings = {
@@ -92,7 +91,6 @@ def run_recipe(log, folder, *, starts_at_end):
         )
 
 
-@pytest.mark.nightly
 def test_the_recipe_names_the_step_whose_fault_the_broker_only_logs(tmp_path):
     with controller(release="3.9", data_directory=tmp_path / "log") as c, simulated_brokers(c, [2]):
         c.create_topic("small", assignments=[[2]], configs={"segment.bytes": 10_000})
@@ -158,7 +156,6 @@ def all_quotas():
                 yield ClientQuotaRecord([EntityData(kind, name) for kind in kinds], key, 1000.0)
 
 
-@pytest.mark.nightly
 def test_kafka_logs_no_error_for_an_anonymised_copy_that_got_no_warning(tmp_path, capsys):
     log = Log(tmp_path / "log", ())
     log.add(FeatureLevelRecord("metadata.version", 27))
