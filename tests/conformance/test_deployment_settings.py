@@ -52,10 +52,14 @@ def test_a_controller_with_an_authorizer_and_other_topic_defaults_passes(tmp_pat
 
 
 @pytest.mark.timeout(900)
-def test_a_broker_with_other_topic_defaults_passes(tmp_path):
+@pytest.mark.parametrize(
+    "groups", [("B-APP", "B-ISR", "B-LDR"), pytest.param((), marks=pytest.mark.nightly)], ids=["with topics", "all"]
+)
+def test_a_broker_with_other_topic_defaults_passes(tmp_path, groups):
     broker = sys.executable, Path(__file__).with_name("broker_process.py"), "{properties}", *OTHER_TOPIC_DEFAULTS
     skipped = [f"--skip={case}" for case in NEED_A_DISK]
-    passed = passed_cases(tmp_path, "broker", "--release=3.9", *skipped, "--", *broker)
+    selected = [f"--case={group}" for group in groups]
+    passed = passed_cases(tmp_path, "broker", "--release=3.9", *selected, *skipped, "--", *broker)
     assert passed >= {"B-APP-01", "B-ISR-01", "B-ISR-02", "B-LDR-03"}
 
 

@@ -62,6 +62,7 @@ PARTIAL_MUTANTS: Final = {
 """Mutants that break their case's rule only for some data, by case id."""
 
 
+@pytest.mark.sample("3.9")
 @pytest.mark.parametrize("release", [RELEASE, Release(3, 4)], ids=str)
 def test_pykraft_passes_every_migration_case(release: Release, monkeypatch) -> None:
     """The quotas and ACLs that the suite creates must not block its later requests.
@@ -87,6 +88,7 @@ def test_pykraft_passes_every_migration_case(release: Release, monkeypatch) -> N
         assert [each.reason for each in results if each.reason] == [], "a part of the set-up was left out"
 
 
+@pytest.mark.sample(every=2)
 @pytest.mark.parametrize(
     "hidden", [pytest.param(None, marks=pytest.mark.nightly), ApiKey.DELETE_TOPICS, ApiKey.BROKER_HEARTBEAT], ids=str
 )
@@ -167,6 +169,7 @@ each_mutant = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.sample("C-MIG-59", every=4)
 @each_mutant
 def test_each_migration_case_detects_an_injected_controller_defect(case_id: str, mutant: Mutant) -> None:
     (result,) = with_mutant(mutant, [case_id], *(QUICK_WITH_SESSIONS if case_id in WITH_KRAFT_BROKER else QUICK))

@@ -123,6 +123,7 @@ def test_all_mandatory_cases_tolerate_valid_epochs_and_timing_that_differ_from_k
     assert not lines, "\n".join(lines)
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("names", [["shutdowns"], pytest.param([], marks=pytest.mark.nightly)], ids=["one", "all"])
 @pytest.mark.parametrize("habit", IN_CI)
 def test_the_generated_histories_tolerate_valid_epochs_and_timing_that_differ_from_kafkas(habit, names, monkeypatch):
