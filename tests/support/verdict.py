@@ -15,7 +15,7 @@ from collections import Counter
 from tests.support import durations, results
 from tests.support.results import FAILED, NIGHTLY_ONLY, PASSED, SKIPPED, Result
 
-PYTEST_SELECTED_NOTHING = 5
+TESTS_FAILED, PYTEST_SELECTED_NOTHING = 1, 5
 SLOWEST_FILES = 15
 
 
@@ -29,7 +29,8 @@ def run_step(path, tier, command):
     outcomes = {each.outcome for each in results.read(path)[before:]}
     has_failed = code != 0 and (tier, code) != ("pytest", PYTEST_SELECTED_NOTHING)
     text = shlex.join(each for each in command if not each.startswith("--record="))
-    is_recorded = tier != "lint" and FAILED in outcomes  # What appears during a linter's run is another step's.
+    # Steps run at the same time, so a failure that appears during a linter's run or before a crash may be another's.
+    is_recorded = tier != "lint" and code == TESTS_FAILED and FAILED in outcomes
     if has_failed and not is_recorded:
         results.append(path, Result(tier, f"{tier}, with exit code {code}", FAILED, begun_s, time.time(), text))
     elif tier == "lint":

@@ -1,4 +1,7 @@
-"""Prints the numbers of pytest workers for `tools/test`: for quick tests, tests without a JVM and tests with one."""
+"""Prints the numbers of pytest workers for `tools/test`: for quick tests, tests without a JVM and tests with one.
+
+The last word says whether the memory suffices for the last two kinds together.
+"""
 
 import math
 import os
@@ -26,6 +29,12 @@ def workers(machine):
     # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for four.
     with_jvm = min(machine.cores * 2, math.ceil(machine.memory_bytes / JVM_WORKER_BYTES), WORKERS_MAX)
     return max(min(machine.cores, without_jvm), 1), max(without_jvm, 1), with_jvm
+
+
+def has_memory_for_both(machine):
+    """Return whether the workers with and without a JVM can run at the same time."""
+    _, without_jvm, with_jvm = workers(machine)
+    return without_jvm * WORKER_BYTES + with_jvm * JVM_WORKER_BYTES <= machine.memory_bytes
 
 
 def host():
@@ -64,4 +73,5 @@ def _text(path):
 
 
 if __name__ == "__main__":
-    print(*workers(within_cgroups(host())))  # noqa: T201
+    available = within_cgroups(host())
+    print(*workers(available), has_memory_for_both(available))  # noqa: T201

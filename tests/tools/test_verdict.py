@@ -63,11 +63,12 @@ def test_a_run_fails_if_a_step_fails_without_a_result_or_nothing_has_run(record,
     assert (verdict.main(record), capsys.readouterr().out.splitlines()[-1]) == (code, last_line)
 
 
-def test_a_failed_linter_counts_as_failed_if_a_concurrent_step_fails_too(record, tmp_path, capsys):
+@pytest.mark.parametrize(("tier", "code"), [("lint", 1), ("pytest", 3)])
+def test_a_failed_linter_or_a_crash_counts_if_a_concurrent_step_fails_too(record, tmp_path, capsys, tier, code):
     other = tmp_path / "other"
     other.touch()
     verdict.main(other, "suite", "false")
-    verdict.main(record, "lint", "sh", "-c", f"cat {other} >> {record}; exit 1")
+    verdict.main(record, tier, "sh", "-c", f"cat {other} >> {record}; exit {code}")
     assert (verdict.main(record), capsys.readouterr().out.splitlines()[-1]) == (1, "0 passed, 2 failed, 0 skipped")
 
 
