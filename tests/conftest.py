@@ -119,7 +119,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark each test with its tier, select the wanted tiers, and order them with the fast one first."""
-    for item in outside_the_sample(items):
+    is_chosen_by_name = config.option.file_or_dir or config.option.keyword
+    for item in () if is_chosen_by_name else outside_the_sample(items):
         item.add_marker("nightly")
     tier_by_item = {}
     for item in items:

@@ -142,7 +142,7 @@ CERTAIN_HARMS = {
 """For each kind of harm that an application's log can prove: its shape, its flaw, and faults that cause the harm."""
 
 
-@pytest.mark.nightly
+@pytest.mark.sample("duplicated", "abandoned")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", CERTAIN_HARMS)
 def test_each_kind_of_harm_is_found_with_its_remedy_in_a_fixed_application(tmp_path, kind):

@@ -24,7 +24,7 @@ from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
-from tests.support.profile import seeds
+from tests.support.profile import fixed_nightly_seeds, seeds
 
 LITERAL, PREFIXED = 3, 4
 OVERRIDES = "max.connections.per.ip.overrides"
@@ -101,8 +101,7 @@ def decisions(path):
     return [authorizer.authorize(user, host, AclOperation.READ, *resource) for user, host, resource in requests]
 
 
-@pytest.mark.sample(every=4)
-@pytest.mark.parametrize("seed", seeds(40, nightly=500))
+@pytest.mark.parametrize("seed", [*seeds(10, nightly=500), *fixed_nightly_seeds(range(10, 40))])
 def test_anonymising_changes_no_authorization_decision(tmp_path, seed):
     original, copy = anonymised(tmp_path, generated_records(Random(seed)))
     expected = decisions(original)

@@ -69,7 +69,7 @@ def test_the_printed_advice_leads_to_on_track_after_several_risky_changes_togeth
 
 
 @pytest.mark.sample("0", "3", "8", "9")
-@pytest.mark.parametrize("seed", [*seeds(10, nightly=200), *fixed_nightly_seeds(range(10, 22))])
+@pytest.mark.parametrize("seed", [*seeds(10, nightly=200), *fixed_nightly_seeds(range(22))])
 def test_migration_status_matches_the_cluster_after_each_step_of_a_random_migration(seed):
     story, rng = draw_misleading_story(seed), Random(f"hidden faults {seed}")
     story["hidden_faults"] = rng.sample(list(HIDDEN_FAULTS), 3)

@@ -1,7 +1,7 @@
 """Implements the mark `sample`, with which CI runs only some parameter sets of a test, and the nightly run all.
 
-`sample(every=4)` keeps every fourth set. `sample("3.9.1-*")` keeps the sets whose ids match a pattern. A set that is
-named alone on the command line always runs.
+`sample(every=4)` keeps every fourth set. `sample("3.9.1-*")` keeps the sets whose ids match a pattern. The mark has no
+effect if the command line chooses tests by a path or with `-k`.
 """
 
 from collections import defaultdict
