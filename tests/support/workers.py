@@ -1,7 +1,4 @@
-"""Prints the numbers of pytest workers for `tools/test`: for quick tests, tests without a JVM and tests with one.
-
-The last word says whether the memory suffices for the last two kinds together.
-"""
+"""Prints the numbers of pytest workers for `tools/test`: for quick tests, tests without a JVM and tests with one."""
 
 import math
 import os
@@ -26,15 +23,9 @@ def workers(machine):
     """Return three pytest worker counts: for the quick tests, for all tests without a JVM, and for tests with a JVM."""
     # Many heavy tests wait for a timeout, so two share a core. The quick tests do not.
     without_jvm = min(machine.cores * 2, machine.memory_bytes // WORKER_BYTES, WORKERS_MAX)
-    # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for four.
-    with_jvm = min(machine.cores * 2, math.ceil(machine.memory_bytes / JVM_WORKER_BYTES), WORKERS_MAX)
+    # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for three.
+    with_jvm = min(machine.cores * 3 // 2, math.ceil(machine.memory_bytes / JVM_WORKER_BYTES), WORKERS_MAX)
     return max(min(machine.cores, without_jvm), 1), max(without_jvm, 1), with_jvm
-
-
-def has_memory_for_both(machine):
-    """Return whether the workers with and without a JVM can run at the same time."""
-    _, without_jvm, with_jvm = workers(machine)
-    return without_jvm * WORKER_BYTES + with_jvm * JVM_WORKER_BYTES <= machine.memory_bytes
 
 
 def host():
@@ -73,5 +64,4 @@ def _text(path):
 
 
 if __name__ == "__main__":
-    available = within_cgroups(host())
-    print(*workers(available), has_memory_for_both(available))  # noqa: T201
+    print(*workers(within_cgroups(host())))  # noqa: T201

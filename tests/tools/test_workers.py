@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.workers import GIB, Machine, has_memory_for_both, within_cgroups, workers
+from tests.support.workers import GIB, Machine, within_cgroups, workers
 
 LARGE = Machine(64, 256 * GIB)
 SMALL = Machine(2, 8 * GIB)
@@ -12,7 +12,7 @@ SMALL = Machine(2, 8 * GIB)
     ("cores", "memory_gib", "expected"),
     [
         (2, 7, (2, 4, 2)),
-        (2, 64, (2, 4, 4)),
+        (2, 64, (2, 4, 3)),
         (8, 32, (8, 16, 8)),
         (8, 4, (4, 4, 1)),
         (1, 0.5, (1, 1, 1)),
@@ -46,8 +46,3 @@ def test_cgroup_limits_reduce_the_available_cores_and_memory(tmp_path, groups, f
 
 def test_without_cgroups_all_cores_and_memory_count_as_available(tmp_path):
     assert within_cgroups(LARGE, tmp_path) == LARGE
-
-
-@pytest.mark.parametrize(("memory_gib", "expected"), [(1, False), (19, False), (20, True)])
-def test_the_tiers_with_and_without_a_jvm_run_together_only_if_all_workers_have_their_memory(memory_gib, expected):
-    assert has_memory_for_both(Machine(2, memory_gib * GIB)) is expected
