@@ -34,7 +34,9 @@ def _abilities() -> list[str]:
         return []
     passed = find("pykraft.conformance.report:Verdict").PASS
     cases = run("conformance", "list", "--json").documents()
-    results = [SimpleNamespace(id=each["id"], verdict=passed, missing=(), cause="") for each in cases]
+    results = [
+        SimpleNamespace(id=each["id"], verdict=passed, missing=(), cause="", passed_but_listed=False) for each in cases
+    ]
     return [each.name for each in abilities(results)]
 
 
