@@ -152,7 +152,8 @@ def test_an_interrupt_ends_a_change_and_a_restart_of_controllers_whose_disks_are
     with start() as c, simulated_brokers(c, [7]), held_disk(c) as is_blocked:
         interrupt(lambda: c.create_topic("orders", 1, 1), is_blocked)
         interrupt(lambda: c.fence(7))
-        interrupt(c.restart)
+        with blocking(c.on("Vote", **HOLD)):  # A quorum's restart ends with an election, which needs no held append.
+            interrupt(c.restart)
 
 
 def test_an_interrupt_ends_the_wait_for_a_blocked_election():
