@@ -47,6 +47,9 @@ class Change(msgspec.Struct, gc=False, omit_defaults=True):
     `tone` is the display severity: BAD or WARN for a change such as a fencing or an unclean election, otherwise empty.
     `topic`, `partition`, `broker` and `config` name the subject where they apply. `old` and `new` are its values; a
     secret is HIDDEN. `offset` and `timestamp_ms` are set in the history of a log.
+
+    Before the oldest snapshot of a trimmed log, a change whose previous state is unknown has the `kind` "first-seen"
+    instead of its usual one, and its `old` is None.
     """
 
     kind: str
