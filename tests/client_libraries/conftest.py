@@ -64,6 +64,7 @@ def pytest_runtest_protocol(item):
                 logs.caplog_handler.reset()
                 logs.report_handler.reset()
             gc.collect()
+            gc.freeze()  # The next collection need not look at the survivors again.
     return result
 
 

@@ -53,9 +53,15 @@ from tools.public_api.stored import PROPERTIES, create_topic
 from tools.release_history import releases
 
 
-def since(release):
-    """Run a test on the samples of a release and of all later ones. Only the last release's can be in the fast tier."""
-    *earlier, last = (each.commit for each in releases.since(release))
+def since(release, *, reads=None):
+    """Run a test on the samples of a release and of all later ones. Only the last release's can be in the fast tier.
+
+    A test that `reads` only one file runs once for all releases that wrote the same bytes to that file.
+    """
+    commits = [each.commit for each in releases.since(release)]
+    if reads:
+        commits = {(DATA / "released" / commit / reads).read_bytes(): commit for commit in commits}.values()
+    *earlier, last = commits
     repetitions = [pytest.param(commit, marks=pytest.mark.integration) for commit in earlier]
     return pytest.mark.parametrize("stored", [*repetitions, last], indirect=True)
 
@@ -170,7 +176,7 @@ def test_a_stored_journal_is_read_with_its_requests_responses_and_faults(stored)
 
 
 @pytest.mark.integration
-@since("9c3c5b1")
+@since("9c3c5b1", reads="faults.toml")
 def test_a_controller_applies_a_stored_fault_plan(stored):
     arguments = ("--cluster-id", CLUSTER_ID, "--faults", stored / "faults.toml", "--control", "127.0.0.1:0")
     with started("controller", "--listen", "127.0.0.1:0", "--data", stored / "new", *arguments) as events:
@@ -334,7 +340,7 @@ def test_a_stored_endpoint_conformance_report_loads_without_loss(stored):
 
 
 @pytest.mark.integration
-@since("0.4.0")
+@since("0.4.0", reads="endpoint-known.txt")
 def test_a_stored_known_failures_file_makes_a_failing_endpoint_conformance_run_exit_with_0(stored):
     """The exit code without --known-failures is 1, which the comparison of public API listings already checks."""
     with failing_run() as command:

@@ -39,6 +39,7 @@ def test_the_html_matrix_shows_the_targets_failures_separately_from_kafkas_failu
     report = reference.load_reference("controllers", "kafka-3.9.1")
     for each in report.cases:
         each.verdict = Verdict.FAIL if each.id == "C-HB-03" else Verdict.PASS
+        each.wire = []  # The overview shows no frames, and the pages with those of C-MIG take seconds.
     (tmp_path / "mine.json").write_bytes(msgspec.json.encode(report))
     command = ["conformance", "matrix", str(tmp_path / "mine.json"), "--against", "kafka-3.9.1"]
     assert main.main([*command, "--html", str(tmp_path)]) == 0
