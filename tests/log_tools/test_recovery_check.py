@@ -13,7 +13,7 @@ from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from tests.log_tools.disks import FUTURE, STRAY
 from tests.log_tools.logs import change, config, topic, topic_id
-from tests.support.profile import chosen, seeds
+from tests.support.profile import sampled_seeds
 
 BROKERS = 1, 2, 3
 END = 12
@@ -80,7 +80,7 @@ def random_cluster(draw):
 
 @pytest.mark.integration
 def test_recovery_plan_validation_fails_if_a_required_segment_is_left_out_of_the_backup():
-    for seed in (*seeds(1000, nightly=50_000), *chosen(nightly=range(1000, 3000))):
+    for seed in sampled_seeds(1000, fixed=3000, nightly=50_000):
         image, disks = random_cluster(random.Random(seed))
         plan, _ = decide(image, disks, BROKERS, ())
         for value in plan.records:

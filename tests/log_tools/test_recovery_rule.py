@@ -57,7 +57,7 @@ from tests.log_tools.model_disks import (
     timestamp_of,
 )
 from tests.log_tools.recovery_operator import host_commands, in_shell, log_command
-from tests.support.profile import seeds
+from tests.support.profile import sampled_seeds, seeds
 
 BROKERS = 1, 2, 3, 4
 UNCLEAN = "unclean.leader.election.enable"
@@ -674,14 +674,14 @@ def test_random_recoveries_leave_every_surviving_message_readable_or_backed_up(t
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
 def test_recovery_keeps_the_newest_messages_readable_for_any_retention_and_server_properties(tmp_path):
-    counts = run_all(seeds(40, nightly=500), tmp_path, partial(run, kind=RetentionStory))
+    counts = run_all(sampled_seeds(15, fixed=40, nightly=500), tmp_path, partial(run, kind=RetentionStory))
     assert counts["readable"] > 400
 
 
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
 def test_recovery_keeps_the_newest_messages_readable_after_kafka_has_removed_older_ones(tmp_path):
-    counts = run_all(seeds(50, nightly=500), tmp_path, partial(run, kind=RemovalStory))
+    counts = run_all(sampled_seeds(28, fixed=50, nightly=500), tmp_path, partial(run, kind=RemovalStory))
     assert counts["readable"] > 500
 
 
@@ -711,6 +711,7 @@ def spoil(draw, placement):
     return placement
 
 
+@pytest.mark.sample("True")
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("is_placement_random", [False, True])

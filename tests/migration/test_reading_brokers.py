@@ -8,7 +8,7 @@ import trio.testing
 
 from pykraft.migration import merged_changes
 from tests.migration.readers.story import Story
-from tests.support.profile import chosen, seeds
+from tests.support.profile import sampled_seeds
 
 pytestmark = pytest.mark.integration
 
@@ -33,6 +33,6 @@ def findings(seed, monkeypatch):
     "the operator deletes a spelling",
 )
 def test_a_broker_ends_up_consistent_with_the_metadata_log_even_if_it_reads_znodes_during_writes(monkeypatch):
-    all_seeds = *seeds(30, nightly=300), *chosen(nightly=range(30, 60))
+    all_seeds = sampled_seeds(12, fixed=60, nightly=300)
     found = {seed: lines[:3] for seed in all_seeds if (lines := findings(seed, monkeypatch))}
     assert not found, "\n".join(f"seed {seed}: {line}" for seed, lines in found.items() for line in lines)

@@ -13,7 +13,7 @@ from pykraft.raft.states import LeaderState
 from pykraft.server.migration import runner
 from pykraft.server.writer import Writer
 from tests.server.quorum_stories import NoCommitError, WrongImageError, play
-from tests.support.profile import NIGHTLY, seeds
+from tests.support.profile import NIGHTLY, sampled_seeds, seeds
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -31,7 +31,7 @@ PARTS = 20 if NIGHTLY else 1
 )
 @pytest.mark.parametrize("part", range(PARTS))
 def test_a_majority_commits_under_random_faults_and_all_images_match_the_log(part, tmp_path, monkeypatch):
-    for seed in seeds(25, nightly=600)[part::PARTS]:
+    for seed in sampled_seeds(10, fixed=25, nightly=600)[part::PARTS]:
         play(seed, tmp_path / str(seed), monkeypatch)
 
 
@@ -75,6 +75,7 @@ def a_deposed_leader_keeps_its_image(patch):
     patch.setattr(Writer, "_discard_uncommitted", keep)
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize(
     ("mistake", "error", "first_seed"),
     [

@@ -30,6 +30,14 @@ def seeds(always, *, nightly):
     return range(FIRST_SEED, FIRST_SEED + (nightly if NIGHTLY else always))
 
 
+def sampled_seeds(always, *, fixed, nightly):
+    """Return the seeds for a test that loops over them.
+
+    CI gets the first `always`. The nightly run gets the first `fixed`, and `nightly` fresh ones.
+    """
+    return sorted({*seeds(always, nightly=nightly), *chosen(nightly=range(fixed))})
+
+
 def fixed_nightly_seeds(numbers):
     """Return pytest parameters for seeds that CI has no time for, and that are the same in every nightly run."""
     return chosen(nightly=[pytest.param(seed, id=f"fixed-{seed}") for seed in numbers])
