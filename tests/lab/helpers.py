@@ -4,6 +4,10 @@ import zipfile
 
 from pykraft.lab import downloads, jars
 from pykraft.lab.errors import LabError
+from tests.support.profile import NIGHTLY
+
+WORKLOAD_RATE = 200 if NIGHTLY else 50
+"""Messages per second of a client that runs beside a test. Each is a request, which costs the brokers' JVMs time."""
 
 
 def require_whole(accounts):

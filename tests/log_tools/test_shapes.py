@@ -86,6 +86,7 @@ def recorded_replicas(image, broker_id):
     }
 
 
+@pytest.mark.sample("grown-quorum")
 @pytest.mark.parametrize(
     "shape", [pytest.param(each, marks=[] if each in IN_CI else [pytest.mark.nightly]) for each in SHAPES]
 )

@@ -194,6 +194,7 @@ def bare_clusters(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: st
         yield clusters
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("group", BARE_GROUPS)
 def test_responses_match_kafkas_without_an_authorizer_at_metadata_version_3_4(
     bare_clusters: Clusters, group: str
@@ -201,6 +202,7 @@ def test_responses_match_kafkas_without_an_authorizer_at_metadata_version_3_4(
     _require_none(bare_clusters.differences(BARE_GROUPS[group]()))
 
 
+@pytest.mark.nightly
 def test_records_and_image_match_kafkas_without_an_authorizer_at_metadata_version_3_4(bare_clusters: Clusters) -> None:
     _require_none(bare_clusters.record_differences() + bare_clusters.image_differences())
 

@@ -126,6 +126,7 @@ class Recorder:
         return paths - own
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("release", chosen("3.9.1", nightly=["3.4.1"]))
 def test_a_control_request_makes_a_broker_read_only_the_listed_znodes(release, tmp_path):
     recorder = Recorder()

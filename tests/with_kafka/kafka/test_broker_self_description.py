@@ -15,7 +15,7 @@ K = ApiKey
 THROTTLE = "follower.replication.throttled.rate"
 SETTINGS = {THROTTLE: "7777", "log.message.downconversion.enable": "false"}
 LAYOUT = ["process.roles", "node.id", "listeners", "log.dirs", "controller.listener.names", "controller.quorum.voters"]
-IN_CI = "3.9.1", "4.4.0"
+IN_CI = ("3.9.1",)
 
 
 def listed(side):

@@ -21,7 +21,7 @@ from pykraft.lab.admin import AdminError, AdminShell
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.errors import LabError
-from tests.lab.helpers import ensure_metadata_shell, require_whole
+from tests.lab.helpers import WORKLOAD_RATE, ensure_metadata_shell, require_whole
 from tests.support import waiting
 
 DEADLINE_S = 60.0
@@ -91,7 +91,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> 
                     },
                 ],
             )
-            workload = Workload(directory, bootstrap, TOPIC, PARTITIONS)
+            workload = Workload(directory, bootstrap, TOPIC, PARTITIONS, rate=WORKLOAD_RATE)
             lab.own(workload.process)
             workload.start()
             yield Cluster(lab, controller, brokers, shell, workload)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from pykraft.cli import main
 from pykraft.conformance.report import Verdict, load
 from pykraft.lab.cluster import Lab, new_cluster_id
@@ -26,6 +28,7 @@ def test_kafkas_controller_passes_the_conformance_cases(lab: Lab, tmp_path: Path
     assert {"C-CFG-05", "C-SNP-02"} <= {each.id for each in report.cases if each.verdict is Verdict.KNOWN}
 
 
+@pytest.mark.nightly
 def test_kafkas_controller_passes_the_migration_conformance_cases(lab: Lab, tmp_path: Path) -> None:
     path = tmp_path / "report.json"
     command = ["conformance", *migrating_controller(lab, Column("kafka", lab.version)), "--release", lab.version]

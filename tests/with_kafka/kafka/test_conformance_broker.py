@@ -48,6 +48,7 @@ def passes(
     assert len(found) > len(cases)
 
 
+@pytest.mark.nightly
 def test_kafkas_kraft_broker_passes_the_conformance_cases(
     command: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -60,6 +61,7 @@ def test_kafkas_zookeeper_mode_broker_passes_the_conformance_cases(
     passes(ZK_CASES, ["--like-kafka", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address], command, capsys)
 
 
+@pytest.mark.nightly
 def test_the_conformance_suite_detects_the_release_of_a_zookeeper_mode_broker(lab, command, capsys):
     options = "--mode", "zk", "--zookeeper", lab.zookeeper().address, "--case", "Z-REG-01", "--json"
     assert main.main(["conformance", "broker", *options, "--", *command]) == 0

@@ -38,6 +38,7 @@ def run_into_the_mistake(site):
     pytest.fail(f"the run does not name the {site.design.link}:\n{site.output}")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", seeds(1, nightly=16))
 def test_a_migration_finishes_or_names_the_broken_connection_and_can_be_repaired_or_undone(seed, tmp_path):
     design = generate(seed)

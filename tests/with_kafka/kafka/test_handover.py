@@ -28,7 +28,7 @@ from pykraft.log.batch import ControlRecordType
 from pykraft.log.checkpoint import iter_checkpoint
 from pykraft.protocol.messages import voters_record
 from pykraft.protocol.messages.voters_record import VotersRecord
-from tests.lab.helpers import require_whole
+from tests.lab.helpers import WORKLOAD_RATE, require_whole
 from tests.support import waiting
 from tests.support.profile import chosen
 
@@ -264,7 +264,7 @@ def cluster_of(
             until(lambda: len(shell.call("describe_cluster")["nodes"]) == 2, "both brokers are seen")
             cluster.create("__consumer_offsets", brokers, internal=True)
             cluster.create(TOPIC, brokers)
-            workload = Workload(folder, bootstrap, TOPIC, PARTITIONS)
+            workload = Workload(folder, bootstrap, TOPIC, PARTITIONS, rate=WORKLOAD_RATE)
             lab.own(workload.process)
             workload.start()
             until(lambda: bool(cluster.checkpoints()), "pykraft writes a snapshot")

@@ -29,6 +29,7 @@ def knows(m, topic, timeout_s=TIMEOUT_S):
     return poll(lambda: topic in [each.name for each in metadata(m).topics], timeout_s)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("way", chosen("like-kafka", nightly=["kafka", "default"]))
 def test_kafkas_three_dual_write_problems_are_reproduced_by_like_kafka_and_avoided_by_default(way, tmp_path):
     with migration(way, tmp_path) as m:

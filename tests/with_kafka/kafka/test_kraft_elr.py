@@ -83,6 +83,7 @@ def cluster(tmp_path: Path, kafka_class_path: str) -> Iterator[Cluster]:
         yield Cluster(controller, lab, brokers)
 
 
+@pytest.mark.nightly
 def test_only_eligible_replicas_become_leader_after_a_kill_and_after_clean_shutdowns(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -17,7 +17,7 @@ from pykraft.lab.admin import AdminError, AdminShell
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node
 from pykraft.testing import Controller
-from tests.lab.helpers import require_whole
+from tests.lab.helpers import WORKLOAD_RATE, require_whole
 from tests.support.profile import chosen
 from tests.with_kafka.kafka.own_process import CONTROLLER_ID, LEVELS, TOPIC, partitions, start_broker, until
 
@@ -39,7 +39,7 @@ def live_on(lab: Lab, c: Controller, broker: Node, folder: Path) -> None:
     with AdminShell(folder, broker.address, config={"metadata.max.age.ms": "1000"}) as shell:
         shell.call("create_topics", topics=[{"name": TOPIC, "partitions": PARTITIONS, "replication_factor": 1}])
         assert len(partitions(c)) == PARTITIONS
-        workload = Workload(folder, broker.address, TOPIC, PARTITIONS)
+        workload = Workload(folder, broker.address, TOPIC, PARTITIONS, rate=WORKLOAD_RATE)
         lab.own(workload.process)
         workload.start()
         topic = {"type": "topic", "name": TOPIC}
@@ -149,6 +149,7 @@ def test_a_kraft_broker_of_each_release_serves_clients_and_survives_restarts(
             get_it_back(c, broker, directories[1])
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("version", chosen("4.4.0", nightly=("3.9.1", "4.0.2", "4.1.2", "4.2.2", "4.3.2")))
 def test_a_broker_of_a_dynamic_quorum_keeps_working_after_a_controller_restart(
     version: str, tmp_path: Path, kafka_class_path: str

@@ -89,6 +89,7 @@ def record_versions(records: list[ApiMessageAndVersion]) -> dict[str, set[tuple[
     return found
 
 
+@pytest.mark.nightly
 def test_a_running_cluster_is_upgraded_through_every_metadata_version(tmp_path: Path, kafka_class_path: str) -> None:
     jars.ensure(LATER)
     options: dict[str, Any] = {

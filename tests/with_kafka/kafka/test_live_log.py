@@ -18,6 +18,7 @@ def snapshots_of(node):
     return [each for each in pykraft.open_log(node.folder / "data").checkpoints if each.end.offset]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=("4.4.0",)))
 def test_log_follow_and_log_view_show_each_change_exactly_once_across_failovers(version, tmp_path, kafka_class_path):
     """The commands are given one controller's address. They start once Kafka has a snapshot, and must load it first."""

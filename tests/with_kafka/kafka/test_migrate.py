@@ -11,9 +11,18 @@ import pytest
 from pykraft.cli import main
 from tests.support.profile import chosen
 
-MIXED = "3.6.2,3.8.1,3.9.1"
 SMALL = ("--brokers", "2", "--partitions", "25", "--rate", "100", "--finalize")
-"""The `lab migrate` options for older Kafka releases: a small cluster, whose migration is also finalized."""
+"""The `lab migrate` options for a small cluster, whose migration is also finalized."""
+IN_CI = ("3.9.1", (*SMALL, "--rate", "30"))
+AT_NIGHT = (
+    ("3.4.1", SMALL),
+    ("3.5.2", SMALL),
+    ("3.6.2", (*SMALL, "--security", "sasl_plaintext")),
+    ("3.7.2", (*SMALL, "--security", "ssl")),
+    ("3.8.1", (*SMALL, "--security", "sasl_ssl")),
+    ("3.9.1", ()),
+    ("3.6.2,3.8.1,3.9.1", (*SMALL, "--brokers", "3")),
+)
 
 LEFT_OUT = {
     "3.4.1": {"ACLs", "SCRAM users", "delegation tokens"},
@@ -39,17 +48,10 @@ CHECKS = {
 FINAL_CHECKS = {"all brokers are in KRaft mode", "admin changes are in the log after finalizing"}
 
 
-@pytest.mark.parametrize("kafka", chosen(MIXED, nightly=("3.4.1", "3.5.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1")))
+@pytest.mark.parametrize(("kafka", "arguments"), chosen(IN_CI, nightly=AT_NIGHT))
 def test_lab_migrate_moves_a_zookeeper_cluster_to_pykraft_without_disturbing_clients(
-    kafka: str, tmp_path: Path, kafka_class_path: str, capsys: pytest.CaptureFixture[str]
+    kafka: str, arguments: tuple[str, ...], tmp_path: Path, kafka_class_path: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    arguments = {
-        "3.6.2": (*SMALL, "--security", "sasl_plaintext"),
-        "3.7.2": (*SMALL, "--security", "ssl"),
-        "3.8.1": (*SMALL, "--security", "sasl_ssl"),
-        "3.9.1": (),
-        MIXED: (*SMALL, "--brokers", "3"),
-    }.get(kafka, SMALL)
     code = main.main(["lab", "migrate", "--release", kafka, *arguments, "--json", "--data", str(tmp_path / "lab")])
     output = capsys.readouterr()
     assert output.out, output.err

@@ -40,6 +40,7 @@ def test_a_delayed_leader_and_isr_request_delays_the_first_produce_to_a_new_topi
     assert time.monotonic() - began > 4
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "options",
     chosen(

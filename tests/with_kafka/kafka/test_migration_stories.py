@@ -11,6 +11,7 @@ from tests.migration.stories.recording import record, repeat
 from tests.support.profile import NIGHTLY, seeds
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", seeds(1, nightly=10))
 def test_a_generated_migration_matches_kafkas_apart_from_known_differences(lab, tmp_path, seed):
     steps = 500 if NIGHTLY else 120
@@ -39,6 +40,7 @@ def test_a_migration_with_operator_mistakes_matches_kafkas_apart_from_known_diff
     assert procedures.compare(recording, like_kafka=False).unlisted is None
 
 
+@pytest.mark.nightly
 def test_each_operator_mistake_has_the_expected_outcome_under_kafkas_controller(record_procedure):
     endings = {name: ending(record_procedure(mistake.story)["outcomes"][-1]) for name, mistake in MISTAKES.items()}
     assert endings == {name: mistake.kafka for name, mistake in MISTAKES.items()}

@@ -15,6 +15,7 @@ from tests.support.waiting import until
 DEADLINE_S = 120
 
 
+@pytest.mark.nightly
 def test_migration_status_reports_stalled_dual_writes_until_kafkas_controller_is_restarted(
     tmp_path, capsys, monkeypatch
 ):

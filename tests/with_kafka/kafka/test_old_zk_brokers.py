@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 import pykraft.testing
 from pykraft.lab import jars
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import HOST, Lab, free_port
-from tests.lab.helpers import require_whole
+from tests.lab.helpers import WORKLOAD_RATE, require_whole
 from tests.with_kafka.kafka.own_process import CONTROLLER_ID, DEADLINE_S, TOPIC, partitions, until
 
 VERSION = "3.4.1"
@@ -23,6 +25,7 @@ NO_AUTHORIZER = {"authorizer.class.name": None}
 """Settings that remove the authorizer, because Kafka 3.4 does not migrate with one."""
 
 
+@pytest.mark.nightly
 def test_c41_c48_isrs_are_restored_after_a_restart_a_move_and_a_missed_deletion(
     tmp_path: Path, kafka_class_path: str
 ) -> None:
@@ -47,7 +50,7 @@ def test_c41_c48_isrs_are_restored_after_a_restart_a_move_and_a_missed_deletion(
             bootstrap = ",".join(broker.address for broker in brokers)
             with AdminShell(directory, bootstrap, config={"metadata.max.age.ms": "1000"}) as shell:
                 shell.call("create_topics", topics=[{"name": TOPIC, "assignment": [[0, 1], [1, 0], [0, 1], [1, 0]]}])
-                workload = Workload(directory, bootstrap, TOPIC, PARTITIONS)
+                workload = Workload(directory, bootstrap, TOPIC, PARTITIONS, rate=WORKLOAD_RATE)
                 lab.own(workload.process)
                 workload.start()
                 for broker in (brokers[1], brokers[0]):

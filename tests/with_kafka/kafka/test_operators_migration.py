@@ -78,6 +78,7 @@ def behind(cluster: OperatorsCluster) -> list[int]:
     return in_zookeeper(cluster, query)
 
 
+@pytest.mark.nightly
 @pytest.mark.timeout(1800)
 def test_cluster_behaviour_is_unchanged_by_dual_write_rollback_and_finalization(cluster, monkeypatch, capfd):
     questions, files = Questions(cluster), [path.read_bytes() for path in cluster.files]

@@ -52,7 +52,6 @@ def test_the_documented_commands_migrate_a_cluster_from_zookeeper_to_kraft(
         require_whole(workload.finish())
 
 
-@pytest.mark.nightly
 def test_a_rollback_with_a_broker_in_kraft_mode_restores_zookeeper_mode(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -102,6 +102,7 @@ def format_with_scram(folder: Path, cluster_id: str, version: str) -> Path:
     return data
 
 
+@pytest.mark.sample("*-SASL_SSL-*")
 @pytest.mark.parametrize(
     ("version", "protocol", "settings"),
     [

@@ -15,7 +15,7 @@ from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
 from pykraft.server import snapshots
-from tests.lab.helpers import require_whole
+from tests.lab.helpers import WORKLOAD_RATE, require_whole
 from tests.support.profile import chosen
 from tests.with_kafka.kafka.admin_sides import Connection
 from tests.with_kafka.kafka.own_process import CONTROLLER_ID, DEADLINE_S, LEVELS, TOPIC, partitions, start_broker, until
@@ -55,7 +55,7 @@ def test_a_broker_whose_fetch_offset_was_deleted_catches_up_from_a_snapshot(
         broker = start_broker(lab, c, version, {})
         with AdminShell(directory, broker.address, config={"metadata.max.age.ms": "1000"}) as shell:
             shell.call("create_topics", topics=[{"name": TOPIC, "partitions": PARTITIONS, "replication_factor": 1}])
-            workload = Workload(directory, broker.address, TOPIC, PARTITIONS)
+            workload = Workload(directory, broker.address, TOPIC, PARTITIONS, rate=WORKLOAD_RATE)
             lab.own(workload.process)
             workload.start()
             broker.stop()

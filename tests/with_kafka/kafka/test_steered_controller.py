@@ -74,6 +74,7 @@ def test_a_rejected_broker_registers_again_and_a_rule_can_change_its_rack(c: Con
     assert c.read(lambda image: image.brokers[BROKER].rack) == "elsewhere"
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("api", ["BrokerHeartbeat", "Fetch"])
 @pytest.mark.parametrize("options", [{"close": True}, {"truncate": 6}, {"drop": True}], ids=str)
 def test_a_broker_reconnects_and_retries_after_a_broken_connection(

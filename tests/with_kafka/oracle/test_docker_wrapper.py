@@ -57,6 +57,7 @@ def environment(rng, words):
     return {name: rng.choice(VALUES) for name in (*sorted(names), *rng.sample(OTHERS, 4))}
 
 
+@pytest.mark.sample("4.4.0")
 @pytest.mark.parametrize("version", ["3.9.1", "4.4.0"])
 def test_environment_variables_combine_with_a_mounted_file_as_in_kafkas_image(tmp_path, version):
     rng = Random(1)

@@ -64,6 +64,7 @@ def _without_what_it_has_not(request: BrokerRegistrationRequestData, version: in
     return request
 
 
+@pytest.mark.sample("3.9.1-*")
 @pytest.mark.parametrize(("version", "level"), chosen(("3.9.1", 21), ("4.1.2", 27), nightly=[("3.9.1", 8)]))
 def test_broker_registrations_are_accepted_and_rejected_as_by_kafka(version: str, level: int, tmp_path: Path) -> None:
     with ReplicationOracle(version, tmp_path) as oracle:

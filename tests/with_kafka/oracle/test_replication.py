@@ -250,6 +250,7 @@ class Managers:
         self.sides.run(f"ELR {level}", theirs, lambda ctx: update_features(ctx, request), whole=False)
 
 
+@pytest.mark.sample("0")
 @pytest.mark.parametrize("number", range(len(CASES)) if NIGHTLY else (0, 2, 4))  # one for each release
 def test_random_broker_and_partition_operations_give_kafkas_records_and_responses(number: int, tmp_path: Path) -> None:
     version, level = CASES[number]
