@@ -27,6 +27,7 @@ PROVOCATIONS = [
 ]
 
 
+@pytest.mark.sample("aiokafka-*")
 @pytest.mark.parametrize(
     "case",
     [

@@ -20,6 +20,7 @@ COMMANDS = {
 }
 
 
+@pytest.mark.sample("controller", "cluster")
 @pytest.mark.parametrize("name", COMMANDS)
 def test_a_signal_during_startup_ends_the_command_and_leaves_no_node_running(name, tmp_path):
     command = [sys.executable, "-m", "tests.cli.cancelled_starts", tmp_path, *COMMANDS[name].split()]

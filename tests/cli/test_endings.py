@@ -24,6 +24,7 @@ def heed_interrupts() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize(
     "words",
     [

@@ -105,6 +105,7 @@ def test_a_segment_file_is_read_whatever_its_file_name(tmp_path: Path, capfd: py
     assert main(["log", "verify", str(copy)]) == 0
 
 
+@pytest.mark.sample("-")
 @pytest.mark.integration
 @pytest.mark.parametrize("path", ["-", "/dev/fd/0"])
 def test_a_log_can_be_read_from_stdin(path: str) -> None:

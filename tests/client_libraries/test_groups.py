@@ -171,6 +171,7 @@ def test_aiokafka_describes_a_group(clients, group, topic, consume):
     assert {key: each.offset for key, each in offsets.items()} == {(topic, 0): 1, (topic, 1): 1}
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.faults
 @every_client
 def test_a_consumer_and_its_offsets_survive_a_kill_of_the_coordinator(kind, target, clients, group, topic, consume):

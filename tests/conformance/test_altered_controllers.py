@@ -171,6 +171,7 @@ async def failed(address: str, rules: Rules, chosen: Sequence[str]) -> set[str]:
     return {each.id for each in results if each.verdict not in (Verdict.PASS, Verdict.SKIP)}
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("name", ALTERATIONS)
 async def test_the_controller_suite_detects_a_defect_injected_into_the_controllers_responses(
     controller: pykraft.testing.Controller, name: str

@@ -85,7 +85,7 @@ async def test_a_zookeeper_mode_broker_can_be_killed_before_the_kraft_controller
         assert process.ended
 
 
-@pytest.mark.sample("B-REG", "B-HB", "B-DIR", "B-SHD", "Z-STP")
+@pytest.mark.sample("B-DIR", "B-SHD", "Z-STP")
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
 def test_each_broker_case_detects_an_injected_defect(tmp_path: Path, group: Group[Any]) -> None:
     assert_mutants_are_found(tmp_path, group)

@@ -48,7 +48,7 @@ def test_pykraft_fails_no_controller_case(controllers: Controllers, case: Case[C
         assert result.reason is None, "the case has left out a part of its set-up"
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.sample(every=8)
 @pytest.mark.integration
 @each_case
 def test_each_controller_case_detects_an_injected_defect(

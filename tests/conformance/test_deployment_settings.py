@@ -43,11 +43,19 @@ def passed_cases(directory, suite, *arguments):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("release", ["4.1", pytest.param("3.9", marks=pytest.mark.nightly)])
-def test_a_controller_with_an_authorizer_and_other_topic_defaults_passes(tmp_path, release):
+@pytest.mark.parametrize(
+    ("release", "groups"),
+    [
+        pytest.param("4.1", ("C-HB", "C-ELE", "C-ENV", "C-CFG"), id="4.1-affected groups"),
+        pytest.param("4.1", (), id="4.1", marks=pytest.mark.nightly),
+        pytest.param("3.9", (), id="3.9", marks=pytest.mark.nightly),
+    ],
+)
+def test_a_controller_with_an_authorizer_and_other_topic_defaults_passes(tmp_path, release, groups):
     settings = CONTROLLER_SETTINGS | {"broker_session_timeout_ms": 9000}
+    selection = f"--release={release}", *(f"--case={group}" for group in groups)
     with pykraft.testing.controller(release=release, **settings) as c:
-        passed = passed_cases(tmp_path, "controller", "--bootstrap-controller", c.address, "--release", release)
+        passed = passed_cases(tmp_path, "controller", "--bootstrap-controller", c.address, *selection)
     assert passed >= {"C-HB-10", "C-HB-11", "C-HB-15", "C-ELE-08", "C-ELE-14", "C-ENV-01", "C-ENV-06", "C-CFG-01"}
 
 

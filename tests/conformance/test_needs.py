@@ -40,7 +40,7 @@ def problems(controllers, case, release, *, oldest):
     return [] if is_fine else [f"as {release}:", *details(result, "")]
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("oldest", [True, False] if NIGHTLY else [True])
 @pytest.mark.parametrize("group", [each for each in GROUPS if NIGHTLY or each != "C-TIM"])
 def test_each_case_runs_with_only_the_apis_that_it_declares(group, oldest):

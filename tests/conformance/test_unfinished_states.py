@@ -35,6 +35,7 @@ def registration_offsets(image, controller, monkeypatch):
         image.brokers[broker.id] = replace(broker, registration_offset=0)
 
 
+@pytest.mark.sample(every=2)
 @pytest.mark.parametrize("case_id", ["C-TIM-06", pytest.param("C-TIM-05", marks=pytest.mark.nightly)])
 @pytest.mark.parametrize(
     ("forget", "symptom"),

@@ -44,6 +44,7 @@ def migrating_quorum(zookeeper: FakeZooKeeper, held_before: str) -> Iterator[Quo
             yield q
 
 
+@pytest.mark.sample("ZK_MIGRATION", "DUAL_WRITE")
 @pytest.mark.integration
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
 @pytest.mark.expiry

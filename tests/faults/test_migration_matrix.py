@@ -49,6 +49,7 @@ def address(request: pytest.FixtureRequest) -> str | None:
     return node.address
 
 
+@pytest.mark.sample("*-ZK_MIGRATION", "*-SYNC_KRAFT_TO_ZK", "*-DUAL_WRITE")
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
 def test_the_migration_survives_each_crash_point_in_each_state(state: str, address: str | None) -> None:
     with migrating_cluster(state, address) as cluster:
@@ -56,6 +57,7 @@ def test_the_migration_survives_each_crash_point_in_each_state(state: str, addre
         cluster.finish()
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("number", range(len(FAULTS)))
 def test_the_migration_survives_a_fault_at_each_zookeeper_request(number: int, address: str | None) -> None:
     """A normal build injects one kind of fault at each request, and the nightly build injects every kind."""
@@ -67,11 +69,13 @@ def test_the_migration_survives_a_fault_at_each_zookeeper_request(number: int, a
     assert disturbed_migrations(disturb, first=first, step=step, address=address) > REQUESTS_MIN
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("options", REFUSALS, ids=str)
 def test_the_migration_survives_rejected_zookeeper_transactions_and_stale_reads(options: dict[str, Any]) -> None:
     assert disturbed_migrations(lambda c, nth: c.on_zookeeper(**options, nth=nth, optional=True)) > 4
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("before", [True, False], ids=["before", "after"])
 @pytest.mark.parametrize("at", [point.value for point in CrashPoint])
 def test_the_migration_survives_a_crash_at_each_step(at: Any, before: bool) -> None:

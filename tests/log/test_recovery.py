@@ -64,6 +64,7 @@ def assert_corrupt(tmp_path: Path, content: bytes, position: int, offset: int) -
     return caught.value.reason
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("cut", range(1, len(LAST)))
 def test_a_last_batch_cut_at_any_byte_is_a_torn_tail(tmp_path: Path, cut: int) -> None:
     assert_torn(tmp_path, KEPT + LAST[:cut])

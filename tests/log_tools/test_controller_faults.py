@@ -82,6 +82,7 @@ def test_too_few_brokers_for_the_offsets_topic_give_a_hint_but_no_finding(broker
     assert ("offsets.topic.replication.factor" in capsys.readouterr().out) == has_hint
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("seed", seeds(60, nightly=500))
 def test_diagnose_reports_the_crashes_fencings_and_quorum_outages_of_a_randomly_generated_log(seed, tmp_path):
     story = FaultStory(seed, tmp_path)

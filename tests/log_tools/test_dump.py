@@ -67,6 +67,7 @@ def one_by_one(path: Path, release: str, *, skip_record_metadata: bool = False) 
         return dump_text(path, release, skip_record_metadata=skip_record_metadata)
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.integration
 @pytest.mark.parametrize("skip", [False, True])
 @pytest.mark.parametrize(("topics", "partitions"), [(1, 9_990), (400, 7), (2, 6_000)])

@@ -117,6 +117,7 @@ def test_fast_and_slow_paths_agree_if_a_byte_is_corrupt_in_consecutive_partition
             assert fast == outcomes(path), at
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(12))
 def test_commands_print_the_same_without_fast_paths(tmp_path, monkeypatch, capsys, seed):

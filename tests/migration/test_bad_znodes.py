@@ -191,6 +191,7 @@ ALL_COPIED: Final = {
 }
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize(("path", "text"), BAD, ids=lambda value: repr(value[:60]))
 async def test_the_migration_reports_a_malformed_znode_and_waits_until_the_znode_is_repaired(
     path: str, text: str, autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture

@@ -178,6 +178,7 @@ async def test_a_migration_without_failures_writes_every_kind_of_change_to_zooke
     ) == ["brokers/0", "clients/c%20d", "topics/new", "topics/old"]
 
 
+@pytest.mark.sample("*LOSE_AFTER_APPLY")
 @pytest.mark.integration
 @pytest.mark.parametrize("kind", [FaultKind.LOSE_BEFORE_APPLY, FaultKind.LOSE_AFTER_APPLY, FaultKind.EXPIRE])
 async def test_c11_losing_any_one_zookeeper_request_leaves_the_final_znodes_the_same(
@@ -194,6 +195,7 @@ async def test_c11_losing_any_one_zookeeper_request_leaves_the_final_znodes_the_
         assert tree(server) == tree(expected), f"request {at}"
 
 
+@pytest.mark.sample("after")
 @pytest.mark.integration
 @pytest.mark.parametrize("moment", ["before", "after"])
 async def test_the_next_leader_completes_the_migration_after_a_crash_at_any_zookeeper_request(

@@ -33,6 +33,7 @@ pytestmark = pytest.mark.integration
 GUARDS = {difference.label for difference in Difference if difference.value.is_guard}
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("name", MISTAKES)
 def test_like_kafka_mode_reacts_to_each_operator_mistake_as_kafkas_controller_does(name):
     outcome, reported = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=True)

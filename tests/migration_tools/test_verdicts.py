@@ -61,6 +61,7 @@ def test_metadata_that_kafka_cannot_mirror_does_not_block_and_warns_only_with_ka
     assert [code in seen for code in ONLY_WARNINGS.values()] == [like_kafka] * 3
 
 
+@pytest.mark.sample("0")
 @pytest.mark.parametrize("seed", [*seeds(2, nightly=100), *fixed_nightly_seeds(range(2, 4))])
 def test_the_printed_advice_leads_to_on_track_after_several_risky_changes_together(seed):
     changes = Random(seed).sample(list(RISKY_CHANGES), 6)
@@ -68,7 +69,7 @@ def test_the_printed_advice_leads_to_on_track_after_several_risky_changes_togeth
     assert "risky and blocked" in judge(story)
 
 
-@pytest.mark.sample("0", "3", "8", "9")
+@pytest.mark.sample("0", "3")
 @pytest.mark.parametrize("seed", [*seeds(10, nightly=200), *fixed_nightly_seeds(range(22))])
 def test_migration_status_matches_the_cluster_after_each_step_of_a_random_migration(seed):
     story, rng = draw_misleading_story(seed), Random(f"hidden faults {seed}")

@@ -67,6 +67,7 @@ def test_encoding_a_long_array_needs_less_than_three_times_its_size_in_memory() 
     assert peak < 3 * size
 
 
+@pytest.mark.sample(every=2)
 @pytest.mark.parametrize("count", LENGTHS[:-3])
 def test_arrays_round_trip_at_varint_size_boundaries(count: int) -> None:
     numbers = [-1] * count

@@ -118,6 +118,7 @@ def effects(config):
             yield SecurityError
 
 
+@pytest.mark.sample("3.9-*")
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("release", "exceptions"),

@@ -19,7 +19,7 @@ CAUGHT_DEFECTS = {"a_half_done_copy_is_left_open": pytest.mark.defect("a transac
 """The pytest marks for injected bugs that pykraft itself notices and logs."""
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.sample(every=5)
 @pytest.mark.integration
 @pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("scenario", SCENARIOS)
@@ -29,6 +29,7 @@ def test_no_seed_violates_an_invariant(scenario: str, part: int) -> None:
         simulation(scenario, seed + 1).run()
 
 
+@pytest.mark.sample(every=4)
 @pytest.mark.integration
 @pytest.mark.parametrize("name", [pytest.param(name, marks=CAUGHT_DEFECTS.get(name, ())) for name in MUTANTS])
 def test_the_simulator_detects_each_injected_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:

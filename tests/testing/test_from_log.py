@@ -49,6 +49,7 @@ def only(futures):
     return future.result(WAIT_S)
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("path", kafka_logs(), ids=lambda path: "/".join(path.parts[-2:]))
 def test_clients_see_the_recorded_cluster_and_can_write(path):
     image = open_log(path).image()

@@ -59,7 +59,11 @@ def program(name, code):
 
 
 @pytest.mark.integration
-def test_nightly_jobs_include_every_collected_test_exactly_once_for_any_seed(history):
+@pytest.mark.parametrize(
+    "paths", ["tests/client_libraries tests/simulator", pytest.param("tests", marks=pytest.mark.nightly)]
+)
+def test_nightly_jobs_include_every_collected_test_exactly_once_for_any_seed(history, paths, monkeypatch):
+    monkeypatch.setenv("PYTEST_ADDOPTS", f"--override-ini 'testpaths={paths}'", prepend=" ")
     command, environment = [sys.executable, "-m", "pytest", "-q", "--collect-only"], nightly_environment(7_000_000)
     output = subprocess.check_output(command, cwd=HOME, env=os.environ | environment, text=True)
     collected = [line for line in output.splitlines() if "::" in line]

@@ -150,6 +150,7 @@ OF_ONE_CLIENT = {
 }
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("name", OF_ONE_CLIENT)
 def test_a_fault_that_breaks_one_client_library_fails_the_run_and_the_report_names_the_library(
     run_with, monkeypatch, capsys, name

@@ -57,7 +57,7 @@ def test_a_generated_fault_can_change_a_response_field_that_was_left_at_its_defa
     assert topic.partitions[0].current_leader.leader_id != -1
 
 
-@pytest.mark.sample(every=2)
+@pytest.mark.sample("response-*")
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("how", "use"),

@@ -106,6 +106,7 @@ OF_WORKFLOWS = {
 }
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.integration
 @pytest.mark.parametrize("cause", OF_WORKFLOWS)
 def test_each_client_workflow_detects_an_injected_broker_defect(run_workflow, cause):
@@ -160,6 +161,7 @@ OF_FIXED_CASES = {
 }
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.integration
 @pytest.mark.parametrize("id_", OF_FIXED_CASES)
 def test_each_predefined_case_detects_an_injected_broker_defect(run_fixed, id_):

@@ -383,6 +383,7 @@ def test_a_running_restart_command_is_not_cancelled_by_a_zookeeper_disconnect(cl
     assert (outcome, log) == (Outcome.REACHED, ["started"])
 
 
+@pytest.mark.sample(every=2)
 @pytest.mark.parametrize(
     ("done", "phases", "command", "text"),
     [

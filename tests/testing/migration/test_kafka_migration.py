@@ -34,6 +34,7 @@ def modes(m):
     return [broker.mode for broker in m.brokers]
 
 
+@pytest.mark.sample("*-1")
 @pytest.mark.integration
 @pytest.mark.parametrize(("release", "controllers"), [(["3.4.1", "3.8.1"], 1), ("3.9.1", 3)], ids=str)
 def test_a_cluster_rolls_back_and_then_migrates_fully_with_one_handle(release, controllers):

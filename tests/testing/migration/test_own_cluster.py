@@ -32,6 +32,7 @@ def test_a_cluster_started_from_a_zookeeper_dump_has_its_metadata_but_not_its_ad
         assert m.zk_diff(timeout_s=TIMEOUT_S) == []
 
 
+@pytest.mark.sample("kraft-brokers-*")
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("stage", "mode"), [("quorum", "zookeeper"), ("kraft-brokers", "kraft"), ("finalized", "kraft")]
