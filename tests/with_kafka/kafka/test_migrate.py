@@ -13,7 +13,7 @@ from tests.support.profile import chosen
 
 SMALL = ("--brokers", "2", "--partitions", "25", "--rate", "100", "--finalize")
 """The `lab migrate` options for a small cluster, whose migration is also finalized."""
-IN_CI = ("3.9.1", (*SMALL, "--rate", "30"))
+IN_CI = ("3.9.1", (*SMALL, "--rate", "50"))
 AT_NIGHT = (
     ("3.4.1", SMALL),
     ("3.5.2", SMALL),
