@@ -31,6 +31,12 @@ GUIDE = Path(__file__).parents[3] / "docs/replay.md"
 NEWEST = Release(4, 4)
 
 
+def offsets_in_file_names(node, suffix):
+    """Return the offsets of a running node's segments or snapshots. It opens no file, which Kafka might just delete."""
+    files = (node.folder / "data/__cluster_metadata-0").iterdir()
+    return sorted(int(each.stem.partition("-")[0]) for each in files if each.suffix == suffix)
+
+
 def elect_uncleanly(node, cluster_id):
     """Act as two brokers, of which the one that is out of sync returns first."""
     with BlockingConnection("127.0.0.1", node.port, "test", DEADLINE_S) as connection:
@@ -54,7 +60,7 @@ def elect_uncleanly(node, cluster_id):
         orders.configs = [creation.CreatableTopicConfig("unclean.leader.election.enable", "true")]
         assert not ask(creation.CreateTopicsRequestData([orders]), 7).topics[0].error_code
         set_fenced(2, True)
-        until(lambda: len(open_log(node.folder / "data").segments) > 1, "Kafka has begun a second segment")
+        until(lambda: len(offsets_in_file_names(node, ".log")) > 1, "Kafka has begun a second segment")
         set_fenced(3, True)
         set_fenced(2, False)
 
@@ -71,7 +77,7 @@ def test_diagnose_names_an_unclean_election_after_kafka_has_trimmed_the_log(lab)
     elect_uncleanly(node, cluster_id)
     data = node.folder / "data"
     [election] = [each.offset for each in open_log(data).history() if each.kind == "unclean-election"]
-    until(lambda: open_log(data).checkpoints[0].end.offset > election, "Kafka has deleted the earlier snapshots")
+    until(lambda: offsets_in_file_names(node, ".checkpoint")[0] > election, "Kafka has deleted the earlier snapshots")
     node.stop()
     trimmed = open_log(data)
     assert 0 < trimmed.start_offset < election
