@@ -235,7 +235,6 @@ def differences(every: list[Case], answers: list[list[str]], other_names: dict[s
                 yield f"{case.name}: Kafka makes {written} of {json.dumps(case.sent)}, we {case.raw.hex()}"
 
 
-@pytest.mark.sample("3.9.1", "4.4.0")
 @pytest.mark.timeout(3600 if NIGHTLY else 300)
 @pytest.mark.parametrize("release", EVERY_RELEASE)
 def test_every_message_version_is_encoded_and_decoded_as_by_kafka(
