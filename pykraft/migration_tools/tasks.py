@@ -12,17 +12,21 @@ from pykraft.errors import root_causes
 
 @asynccontextmanager
 async def background_tasks() -> AsyncIterator[trio.Nursery]:
-    """Open a nursery whose tasks are cancelled at the end of the block. A single error is raised without a group."""
+    """Open a nursery whose tasks are cancelled at the end of the block.
+
+    A single error is raised without a group, even if the block is cancelled at the same moment. A caller that handles
+    the error gets the cancellation at its next checkpoint.
+    """
     try:
         async with trio.open_nursery() as nursery:
             yield nursery
             nursery.cancel_scope.cancel()
         return
-    except ExceptionGroup as group:  # Not except*: before Python 3.11.4 it wraps a raised error in a new group.
-        error, *others = root_causes(group)
-        if others:
+    except BaseExceptionGroup as group:  # Not except*: before Python 3.11.4 it wraps a raised error in a new group.
+        errors = [each for each in root_causes(group) if not isinstance(each, trio.Cancelled)]
+        if len(errors) != 1 or not isinstance(errors[0], Exception):
             raise
-    raise error  # Outside the handler, so that the error keeps its own context.
+    raise errors[0]  # Outside the handler, so that the error keeps its own context.
 
 
 async def keep_open(

@@ -11,7 +11,7 @@ from pykraft.cli.main import parse
 from pykraft.cli.migration import run as command
 from pykraft.common.polling import async_poll
 from pykraft.migration_tools.orchestrator import agents, migrate, runner
-from pykraft.migration_tools.orchestrator.managed_node import CommandError
+from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.zookeeper_access import connected
@@ -50,12 +50,17 @@ def test_a_rollback_that_may_not_release_zookeeper_times_out_and_says_that_no_co
     assert "was the controller" in last_line()
 
 
-def test_the_run_times_out_while_the_agents_keep_retrying_a_failed_restart(migrated, monkeypatch):
-    nodes = migrated("dual-write")._stages.nodes
-    nodes.on_restart = restart = mock.Mock(side_effect=CommandError("restart", "restart 1", "failed"))
+@pytest.fixture
+def nodes(migrated, monkeypatch):
+    """Simulated nodes in dual write, whose agents poll and retry quickly."""
     for module in agents, runner, migrate:
         monkeypatch.setattr(module, "POLL_INTERVAL_S", 0.1)
     monkeypatch.setattr(agents, "RETRY_S", 0)
+    return migrated("dual-write")._stages.nodes
+
+
+def with_agents(nodes, use):
+    """Run an agent for each node, and meanwhile call `use` with a function that asks them for KRaft-mode brokers."""
 
     def new_cluster():
         connect = partial(connected, nodes.zookeeper)
@@ -67,13 +72,45 @@ def test_the_run_times_out_while_the_agents_keep_retrying_a_failed_restart(migra
                 nursery.start_soon(agents.run_agent, own := new_cluster(), own.nodes[node_id], print)
             options = {"reporter": print, "approver": runner.approve_all, "scope": runner.ApprovalScope.NEVER}
             with trio.fail_after(DEADLINE_S):
-                for timeout_s in 0, 2:  # The first call only sets the goal.
-                    result = await migrate.migrate(cluster, "kraft-brokers", timeout_s=timeout_s, **options)
-                    assert result.outcome == "timed-out"
-                    restart.reset_mock()
-                    assert await async_poll(has_tried, DEADLINE_S)
+                await use(partial(migrate.migrate, cluster, "kraft-brokers", **options))
+
+    trio.run(run)
+
+
+def test_the_run_times_out_while_the_agents_keep_retrying_a_failed_restart(nodes):
+    nodes.on_restart = restart = mock.Mock(side_effect=CommandError("restart", "restart 1", "failed"))
 
     async def has_tried():
         return restart.called
 
-    trio.run(run)
+    async def use(set_goal):
+        for timeout_s in 0, 2:  # The first call only sets the goal.
+            assert (await set_goal(timeout_s=timeout_s)).outcome == "timed-out"
+            restart.reset_mock()
+            assert await async_poll(has_tried, DEADLINE_S)
+
+    with_agents(nodes, use)
+
+
+def test_an_agent_keeps_running_if_a_restart_fails_just_when_the_goal_is_set_again(nodes, monkeypatch):
+    attempted, retried = trio.Event(), trio.Event()
+
+    async def fail_at_the_next_goal(*_):
+        (retried if attempted.is_set() else attempted).set()
+        try:
+            await trio.sleep_forever()
+        finally:
+            if not retried.is_set():
+                raise ChangeError("the `restart` command failed")
+
+    async def use(set_goal):
+        await set_goal(timeout_s=0)
+        await attempted.wait()
+        await set_goal(timeout_s=0)
+        assert await async_poll(has_retried, DEADLINE_S)
+
+    async def has_retried():
+        return retried.is_set()
+
+    monkeypatch.setattr(agents.AgentsExecutor, "_change", fail_at_the_next_goal)
+    with_agents(nodes, use)
