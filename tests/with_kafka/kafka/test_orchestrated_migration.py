@@ -60,6 +60,7 @@ def test_a_rollback_with_a_broker_in_kraft_mode_restores_zookeeper_mode(
     with orchestrated(tmp_path / "lab", plan, pykraft=True) as cluster:
         files = [node.folder / "server.properties" for node in cluster.brokers]
         before = [path.read_text() for path in files]
+        workload = cluster.start_clients()
         answer(monkeypatch, *["yes"] * 4, "no")
         assert main(["migration", "run", str(plan)]) == 1
         assert sorted("process.roles=broker" in path.read_text() for path in files) == [False, True]
@@ -72,6 +73,8 @@ def test_a_rollback_with_a_broker_in_kraft_mode_restores_zookeeper_mode(
         assert not [path for path in tree if "migration" in path]
         assert {"/brokers/topics/new", f"/brokers/topics/{TOPIC}"} <= tree.keys()
         cluster.create("newer")
+        workload.wait_flowing()
+        require_whole(workload.finish())
 
 
 @pytest.mark.nightly
