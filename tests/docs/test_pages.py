@@ -113,7 +113,6 @@ def test_python_examples_run(page: str, tmp_path: Path) -> None:
     run_python(page, tmp_path, needs_kafka=False)
 
 
-@pytest.mark.sample("docs/cluster.md")
 @pytest.mark.integration
 @pytest.mark.parametrize("page", ["docs/cluster.md", "docs/reference/cluster.md"])
 def test_the_examples_in_cluster_md_pass_under_a_frozen_clock(page: str, tmp_path: Path) -> None:
@@ -127,7 +126,6 @@ def test_python_examples_that_need_real_kafka_succeed(page: str, tmp_path: Path,
     run_python(page, tmp_path, needs_kafka=True)
 
 
-@pytest.mark.sample("3.9.1")
 @pytest.mark.kafka
 @pytest.mark.parametrize("version", ["3.9.1", "4.1.2"])
 def test_a_real_broker_starts_with_the_documented_settings(version: str, tmp_path: Path, kafka_class_path: str) -> None:
