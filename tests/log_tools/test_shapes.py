@@ -20,7 +20,6 @@ from tests.log_tools.shape_recorder import SHAPES
 
 pytestmark = [pytest.mark.kafka, pytest.mark.timeout(400)]
 
-IN_CI = ("grown-quorum", "three-combined-dynamic")
 QUICK = {"broker_heartbeat_interval_ms": 100}
 RECORDED_ID = 1
 
@@ -87,9 +86,7 @@ def recorded_replicas(image, broker_id):
 
 
 @pytest.mark.sample("grown-quorum")
-@pytest.mark.parametrize(
-    "shape", [pytest.param(each, marks=[] if each in IN_CI else [pytest.mark.nightly]) for each in SHAPES]
-)
+@pytest.mark.parametrize("shape", SHAPES)
 def test_real_brokers_follow_a_replayed_log_without_connecting_to_the_addresses_in_the_log(shape, trap, tmp_path):
     """Replays the log twice: to a broker with a new id, and to a broker whose id is in the log.
 

@@ -10,7 +10,7 @@ from tests.simulator import migration_mutants as migration_mutants  # adds its o
 from tests.simulator import replication_mutants as replication_mutants
 from tests.simulator import transaction_mutants as transaction_mutants
 from tests.simulator.mutants import MUTANTS
-from tests.support.profile import NIGHTLY, chosen, seeds
+from tests.support.profile import NIGHTLY, sampled_seeds
 
 FIXED_SEEDS = {"quorum": 300, "migration": 10, "replication": 300, "transactions": 40, "backups": 10}
 SEARCHED_SEEDS = 300
@@ -25,7 +25,7 @@ CAUGHT_DEFECTS = {"a_half_done_copy_is_left_open": pytest.mark.defect("a transac
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_no_seed_violates_an_invariant(scenario: str, part: int) -> None:
     fixed = FIXED_SEEDS[scenario]
-    for seed in (*seeds(fixed, nightly=10_000), *chosen(nightly=range(fixed)))[part::PARTS]:
+    for seed in sampled_seeds(fixed, fixed=fixed, nightly=10_000)[part::PARTS]:
         simulation(scenario, seed + 1).run()
 
 

@@ -93,24 +93,25 @@ def test_the_run_times_out_while_the_agents_keep_retrying_a_failed_restart(nodes
 
 
 def test_an_agent_keeps_running_if_a_restart_fails_just_when_the_goal_is_set_again(nodes, monkeypatch):
-    attempted, retried = trio.Event(), trio.Event()
+    """Only the leading agent sees a failure. The first broker does restart, so the next step is the second broker's."""
+    attempted, continued = trio.Event(), trio.Event()
 
     async def fail_at_the_next_goal(*_):
-        (retried if attempted.is_set() else attempted).set()
+        (continued if attempted.is_set() else attempted).set()
         try:
             await trio.sleep_forever()
         finally:
-            if not retried.is_set():
+            if not continued.is_set():
                 raise ChangeError("the `restart` command failed")
 
     async def use(set_goal):
         await set_goal(timeout_s=0)
         await attempted.wait()
         await set_goal(timeout_s=0)
-        assert await async_poll(has_retried, DEADLINE_S)
+        assert await async_poll(has_continued, DEADLINE_S)
 
-    async def has_retried():
-        return retried.is_set()
+    async def has_continued():
+        return continued.is_set()
 
     monkeypatch.setattr(agents.AgentsExecutor, "_change", fail_at_the_next_goal)
     with_agents(nodes, use)

@@ -251,7 +251,7 @@ class Managers:
 
 
 @pytest.mark.sample("0")
-@pytest.mark.parametrize("number", range(len(CASES)) if NIGHTLY else (0, 2, 4))  # one for each release
+@pytest.mark.parametrize("number", range(len(CASES)))
 def test_random_broker_and_partition_operations_give_kafkas_records_and_responses(number: int, tmp_path: Path) -> None:
     version, level = CASES[number]
     with ReplicationOracle(version, tmp_path) as oracle:
