@@ -68,7 +68,7 @@ def elect_uncleanly(node, cluster_id):
 def test_diagnose_names_an_unclean_election_after_kafka_has_trimmed_the_log(lab):
     """Kafka trims its log once a minute. By then, the election's segment is the active one and stays."""
     settings = {
-        "metadata.log.segment.ms": 33_000,
+        "metadata.log.segment.ms": 36_000,
         "metadata.log.max.snapshot.interval.ms": 2000,
         "metadata.max.retention.bytes": 1,
         "broker.session.timeout.ms": 600_000,
