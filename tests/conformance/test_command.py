@@ -168,6 +168,14 @@ def test_a_broker_that_does_not_start_exits_2_with_the_end_of_its_log(capsys: py
     assert conformance("broker", "--attach", "--", "{properties}") == 2
 
 
+def test_a_broker_command_without_a_placeholder_is_told_apart_from_a_missing_command(capsys):
+    assert conformance("broker", "--", "./start-broker", "broker.toml") == 2
+    message = capsys.readouterr().err
+    assert all(each in message for each in ("./start-broker", "{properties}", "{voters}", "{cluster_id}"))
+    assert conformance("broker") == 2
+    assert "{voters}" not in capsys.readouterr().err
+
+
 @pytest.mark.integration
 def test_a_broker_command_that_cannot_be_executed_exits_2_with_the_os_error(tmp_path, capsys):
     assert conformance("broker", "--", str(tmp_path / "mybroker"), "{properties}") == 2

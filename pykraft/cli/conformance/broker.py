@@ -15,6 +15,7 @@ import trio
 from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
 from pykraft.cli.common import UsageError, alias, in_trio, say
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, output, selection
+from pykraft.common.wording import listed
 from pykraft.conformance import broker, zk_broker
 from pykraft.conformance.broker.process import NAMES, AttachedProcess, BrokerProcess, CommandProcess
 from pykraft.conformance.broker.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, Broker, Settings
@@ -95,8 +96,14 @@ def _process(options: argparse.Namespace, directory: Path) -> BrokerProcess:
         if options.command or options.stop_command:
             raise UsageError("--attach takes neither COMMAND nor --stop-command: you start and stop the broker")
         return AttachedProcess(say, _wait_for_enter)
-    if not any(f"{{{name}}}" in word for name in NAMES for word in options.command):
+    if not options.command:
         raise UsageError("give the command that starts the broker, such as: -- bin/kafka-server-start.sh {properties}")
+    placeholders = [f"{{{name}}}" for name in NAMES]
+    if not any(each in word for each in placeholders for word in options.command):
+        raise UsageError(
+            f"the arguments of {options.command[0]} have no placeholder, so the broker cannot learn the controller's"
+            f" address: pass it {{properties}} or {{voters}}. The placeholders are {listed(placeholders)}"
+        )
     say(f"starting the broker, which logs to {directory / 'broker.log'}")
     return CommandProcess(options.command, directory, options.stop_command)
 
