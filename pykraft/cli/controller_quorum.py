@@ -24,7 +24,7 @@ _OF_ONE_NODE: Final = (VOTERS, BOOTSTRAP_SERVERS, "listeners", "advertised.liste
 def quorum_of(
     options: argparse.Namespace, config: ControllerConfig, settings: NodeSettings
 ) -> list[tuple[NodeSettings, ControllerConfig]]:
-    """Return the nodes of the quorum. Raises UsageError, ConfigError."""
+    """Return the nodes of the quorum. Raises UsageError, ConfigError, ListenError."""
     count, directory = options.controllers, settings.data_directory
     if not 1 <= count <= CONTROLLERS_MAX:
         raise UsageError(f"--controllers {count}: give a number from 1 to {CONTROLLERS_MAX}")

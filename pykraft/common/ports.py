@@ -1,31 +1,145 @@
-"""Reserves the TCP port of a stopped node, so that no other socket takes it and connections are refused."""
+"""Binds a TCP port at every address of a host: to listen there, to reserve the port, or to find a free one.
+
+A hosts file may list an address twice, or list `::1` although IPv6 is disabled. Kafka starts with such a file, because
+it binds only the address that Java prefers. pykraft binds each address that the machine has, so that a client reaches
+it whichever address the client prefers.
+"""
 
 from __future__ import annotations
 
+import errno
 import socket
 import sys
+from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
+from ipaddress import IPv6Address, ip_address
+from typing import Any, Final, TypeAlias
+
+import trio
 
 from pykraft.common.forks import not_inherited
+
+BACKLOG_MAX: Final = 0xFFFF
+"""The longest queue of connections that a listener can ask for. The system shortens it to its own limit."""
+FREE_PORT_ATTEMPTS_MAX: Final = 20
+"""How many ports that are free at a host's first address are tried at its other addresses."""
+_UNUSABLE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT, errno.EINVAL, errno.ENODEV)
+"""The errors for an address that this machine lacks, such as `::1` without IPv6, or `fe80::1` without an interface."""
+
+_Address: TypeAlias = tuple[Any, ...]
+"""A socket address: the IP address and the port, and for IPv6 also the flow label and the scope."""
+
+
+async def open_listeners(host: str, port: int, backlog: int = BACKLOG_MAX) -> list[trio.SocketListener]:
+    """Listen on one port at every address of a host that this machine has. Raises OSError.
+
+    Port 0 takes a port that is free at all of the addresses, and an empty host means every interface. A port that is in
+    use at any of the addresses is an error, because some clients would reach the other process.
+    """
+    found = await trio.socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    sockets = _bind(_distinct(each[4] for each in found), port, backlog)
+    return [trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in sockets]
+
+
+def unused_ports(host: str, number: int) -> list[int]:
+    """Return different ports that are unused at every address of a host at this moment. Raises OSError."""
+    addresses, ports = _resolve(host), []
+    with ExitStack() as stack:
+        for _ in range(number):
+            sockets = [stack.enter_context(each) for each in _bind(addresses, 0, None)]
+            ports.append(sockets[0].getsockname()[1])
+    return ports
+
+
+def check_port(host: str, port: int) -> None:
+    """Raise the OSError that `open_listeners` would raise at this moment."""
+    for each in _bind(_resolve(host), port, BACKLOG_MAX):
+        each.close()
 
 
 class HeldPort:
     """Reserves a TCP port until `close`, by binding it without listening. Port 0 picks a free one. Raises OSError.
 
-    On macOS the port is released at once, because connections to it would time out instead of being refused.
+    Connections to the port are refused. On macOS they would time out instead, so there the port is released at once.
     """
 
     def __init__(self, host: str, port: int) -> None:
-        self._socket = not_inherited(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
-        try:
-            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, port != 0)
-            self._socket.bind((host, port))
-        except OSError:
-            self.close()
-            raise
-        self.port: int = self._socket.getsockname()[1]
+        self._sockets = _bind(_resolve(host), port, None)
+        self.port: int = self._sockets[0].getsockname()[1]
         if sys.platform == "darwin":
             self.close()
 
     def close(self) -> None:
         """Free the port."""
-        self._socket.close()
+        for each in self._sockets:
+            each.close()
+
+
+def _resolve(host: str) -> list[_Address]:
+    found = socket.getaddrinfo(host or None, 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    return _distinct(each[4] for each in found)
+
+
+def _distinct(found: Iterable[_Address]) -> list[_Address]:
+    """Return the addresses that can be bound side by side, with those of IPv4 first, as Java orders them.
+
+    A wildcard address overlaps the other addresses of its family, so it is dropped if there are any.
+    """
+    addresses = sorted(dict.fromkeys(map(_unmapped, found)), key=_family)
+    specific = [each for each in addresses if not ip_address(each[0]).is_unspecified]
+    return [each for each in addresses if each in specific or _family(each) not in map(_family, specific)]
+
+
+def _unmapped(address: _Address) -> _Address:
+    """Return an address such as `::ffff:127.0.0.1` as the IPv4 address that it stands for, and any other unchanged."""
+    ip = ip_address(address[0])
+    return (str(ip.ipv4_mapped), address[1]) if isinstance(ip, IPv6Address) and ip.ipv4_mapped else address
+
+
+def _family(address: _Address) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address[0] else socket.AF_INET
+
+
+def _bind(addresses: Sequence[_Address], port: int, backlog: int | None) -> list[socket.socket]:
+    """Bind one port at all usable addresses, and listen unless `backlog` is None. Raises OSError."""
+    for _ in range(FREE_PORT_ATTEMPTS_MAX - 1 if port == 0 else 0):
+        try:
+            return _bind_once(addresses, port, backlog)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+    return _bind_once(addresses, port, backlog)
+
+
+def _bind_once(addresses: Sequence[_Address], port: int, backlog: int | None) -> list[socket.socket]:
+    # With SO_REUSEADDR, a listener can take over the port that a stopped node holds, and one with closing connections.
+    is_shared = port != 0 or backlog is not None
+    sockets: list[socket.socket] = []
+    unusable: list[OSError] = []
+    with ExitStack() as on_failure:
+        for address in addresses:
+            try:
+                sockets.append(on_failure.enter_context(_bound_socket(address, port, is_shared=is_shared)))
+            except OSError as error:
+                if error.errno not in _UNUSABLE:
+                    raise
+                unusable.append(error)
+                continue
+            port = sockets[-1].getsockname()[1]
+            if backlog is not None:
+                sockets[-1].listen(backlog)
+        on_failure.pop_all()
+    if not sockets:
+        raise unusable[0]
+    return sockets
+
+
+def _bound_socket(address: _Address, port: int, *, is_shared: bool) -> socket.socket:
+    with ExitStack() as on_failure:
+        bound = on_failure.enter_context(not_inherited(socket.socket(_family(address), proto=socket.IPPROTO_TCP)))
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, is_shared)
+        if bound.family == socket.AF_INET6:
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        bound.bind((address[0], port, *address[2:]))
+        on_failure.pop_all()
+    return bound

@@ -6,7 +6,6 @@ import errno
 import inspect
 import logging
 import os
-import socket
 import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -29,6 +28,7 @@ from pykraft.chaos.schedule import Schedule, load_schedule
 from pykraft.common import real_time
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.common.descriptors import allow_descriptors
+from pykraft.common.ports import check_port
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
@@ -653,8 +653,7 @@ def described_groups(handle: Cluster) -> list[str]:
 def _check_address(name: str, host: str, port: int) -> None:
     """Raise SimulatedBrokerError if nothing can listen at an address: usually another Kafka has the port."""
     try:
-        family, *_ = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
-        socket.create_server((host, port), family=family).close()
+        check_port(host, port)
     except (OSError, UnicodeError) as error:
         is_taken = getattr(error, "errno", None) == errno.EADDRINUSE
         reason = "the port is in use: choose another, or 0 for free ports" if is_taken else error

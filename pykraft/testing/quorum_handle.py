@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import random
-import socket
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from itertools import permutations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from pykraft.common.address import HostPort
 from pykraft.common.polling import poll
+from pykraft.common.ports import unused_ports
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.faults.errors import FaultError, check_count
 from pykraft.faults.mistakes import NodesById
@@ -24,6 +25,7 @@ from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
+from pykraft.server.network.listener import as_listen_error
 from pykraft.server.node import Node
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.blocks import explained_block
@@ -89,7 +91,7 @@ class Quorum(Handle):
         history = History((each.node_id for _, each in nodes), journal)
         state = QuorumState(history, Rules(settings.seed) if rules is None else rules, emit)
         controllers = {each[1].node_id: Controller(*each, on_start=on_start, quorum=state) for each in nodes}
-        voters = ",".join(f"{each.id}@{each.host}:{each.port}" for each in config.controller_quorum_voters)
+        voters = ",".join(f"{each.id}@{HostPort(each.host, each.port)}" for each in config.controller_quorum_voters)
         return Quorum(NodesById(controllers), voters)
 
     def __repr__(self) -> str:
@@ -202,13 +204,16 @@ def quorum(controllers: int = 3, *, node_id: int = 1, seed: int | None = None, *
 def quorum_nodes(
     directory: Path, controllers: int = 3, *, node_id: int = 1, seed: int | None = None, **options: Any
 ) -> list[tuple[NodeSettings, ControllerConfig]]:
-    """Return the nodes for `Quorum.of`, with free ports. The options are as in `quorum`. Raises ConfigError."""
+    """Return the nodes for `Quorum.of`, with free ports. The options are as in `quorum`.
+
+    Raises ConfigError, ListenError.
+    """
     check_count(controllers, "controllers")
     if "port" in options:
         raise FaultError("port: the controllers of a quorum take free ports; read them from `voters`")
     host = options.get("host", HOST)
     ports = dict(enumerate(free_ports(host, controllers), node_id))
-    voters = ",".join(f"{each}@{host}:{port}" for each, port in ports.items())
+    voters = ",".join(f"{each}@{HostPort(host, port)}" for each, port in ports.items())
     directories = {each: directory / str(each) for each in ports}
     if controllers == 1 and (stored := read_meta_properties(directory)) is not None and stored.node_id == node_id:
         directories[node_id] = directory
@@ -222,9 +227,6 @@ def quorum_nodes(
 
 
 def free_ports(host: str, number: int) -> list[int]:
-    """Return ports that are unused at this moment."""
-    with ExitStack() as stack:
-        taken = [stack.enter_context(socket.socket()) for _ in range(number)]
-        for each in taken:
-            each.bind((host, 0))
-        return [each.getsockname()[1] for each in taken]
+    """Return ports that are unused at this moment. Raises ListenError."""
+    with as_listen_error(host, 0):
+        return unused_ports(host, number)

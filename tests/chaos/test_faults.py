@@ -6,10 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
-import trio
 
 from pykraft.chaos.faults import FAULTS
 from pykraft.chaos.schedule import Schedule
+from pykraft.common.ports import open_listeners
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
@@ -246,14 +246,14 @@ async def test_faults_are_awaitable():
 
 @pytest.mark.skipif(sys.platform == "darwin", reason="macOS holds no port")
 def test_no_other_socket_can_take_a_brokers_port_during_its_restart(monkeypatch):
-    async def bind_after_a_stranger(port, *, host, original=trio.open_tcp_listeners):
+    async def bind_after_a_stranger(host, port):
         with socket.socket() as other_socket, suppress(OSError):
             other_socket.bind((host, port))
             taken.append(port)
-        return await original(port, host=host)
+        return await open_listeners(host, port)
 
     taken = []
     with cluster(brokers=1) as c:
-        monkeypatch.setattr(trio, "open_tcp_listeners", bind_after_a_stranger)
+        monkeypatch.setattr("pykraft.broker.network.listener.open_listeners", bind_after_a_stranger)
         c.inject("restart", broker=1)
         assert (c.broker(1).running, taken) == (True, [])

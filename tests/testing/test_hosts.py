@@ -242,4 +242,4 @@ def test_the_error_on_windows_suggests_wsl_or_the_container(use):
 @pytest.mark.parametrize(("platform", "is_held"), [("linux", True), ("darwin", False)])
 def test_a_port_is_reserved_only_on_platforms_where_a_reserved_port_refuses_connections(platform, is_held):
     with patch.object(sys, "platform", platform), closing(HeldPort("127.0.0.1", 0)) as held:
-        assert (held._socket.fileno() >= 0) == is_held
+        assert [each.fileno() >= 0 for each in held._sockets] == [is_held]

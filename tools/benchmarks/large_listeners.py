@@ -10,6 +10,7 @@ from typing import Any
 
 import trio
 
+from pykraft.common.ports import open_listeners
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.lab.cluster import HOST
 from pykraft.migration_tools.orchestrator.following import SAMPLED_TOPICS_MAX, hosted_topics
@@ -52,7 +53,7 @@ class Listeners:
     async def serve(self, task_status: trio.TaskStatus[None]) -> None:
         async with trio.open_nursery() as nursery:
             for broker_id in self._image.brokers:
-                (listener,) = await trio.open_tcp_listeners(0, host=HOST)
+                (listener,) = await open_listeners(HOST, 0)
                 self.ports[broker_id] = listener.socket.getsockname()[1]
                 nursery.start_soon(trio.serve_listeners, partial(self._respond, broker_id), [listener])
             task_status.started()

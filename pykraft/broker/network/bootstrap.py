@@ -8,6 +8,7 @@ from itertools import count
 import trio
 
 from pykraft.broker.network.listener import BrokerListener
+from pykraft.common.ports import open_listeners
 from pykraft.server.network.accept import serve_connections
 
 
@@ -24,7 +25,7 @@ class BootstrapAddress:
 
     async def serve(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Accept connections until cancelled. `task_status` is notified once `port` is bound."""
-        listeners = await trio.open_tcp_listeners(self.port, host=self.host)
+        listeners = await open_listeners(self.host, self.port)
         self.port = listeners[0].socket.getsockname()[1]
         task_status.started()
         await serve_connections(self._hand_over, listeners)

@@ -21,6 +21,7 @@ from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
 from pykraft.broker.unsupported import gets_random_controller, is_librdkafka, served_versions
 from pykraft.common import real_time
+from pykraft.common.ports import open_listeners
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError
@@ -86,7 +87,7 @@ class BrokerListener:
         self._served.clear()
         sockets = []
         for address in self._broker.listener_addresses():
-            sockets.append(await trio.open_tcp_listeners(address.port, host=address.host))
+            sockets.append(await open_listeners(address.host, address.port))
             for listener in sockets[-1]:
                 stack.enter_context(listener.socket)
             address.port = sockets[-1][0].socket.getsockname()[1]

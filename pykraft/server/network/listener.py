@@ -14,14 +14,16 @@ from __future__ import annotations
 import errno
 import logging
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import trio
 
+from pykraft.common.address import HostPort
+from pykraft.common.ports import open_listeners
 from pykraft.gate import KilledError, NoResponseError, OneWayRequestError
 from pykraft.image.model import Endpoint
 from pykraft.protocol.api import ApiKey
@@ -283,11 +285,18 @@ class Listener:
 
 
 async def bind(host: str, port: int) -> list[trio.SocketListener]:
-    """Listen on an address; port 0 takes a free one. Raises ListenError."""
+    """Listen on every address of a host, as `open_listeners` does; port 0 takes a free one. Raises ListenError."""
+    with as_listen_error(host, port):
+        return await open_listeners(host, port, LISTEN_BACKLOG)
+
+
+@contextmanager
+def as_listen_error(host: str, port: int) -> Iterator[None]:
+    """Turn a failure to resolve or bind an address during the block into a ListenError with advice."""
     try:
-        return await trio.open_tcp_listeners(port, host=host or None, backlog=LISTEN_BACKLOG)
-    except OSError as error:
-        remedy = "stop the process that uses the port, or " if error.errno == errno.EADDRINUSE else ""
-        raise ListenError(
-            f"cannot listen on {host}:{port}: {error.strerror or error}; {remedy}give another address"
-        ) from error
+        yield
+    except (OSError, UnicodeError) as error:
+        is_taken = isinstance(error, OSError) and error.errno == errno.EADDRINUSE
+        remedy = "stop the process that uses the port, or " if is_taken else ""
+        reason = getattr(error, "strerror", None) or error
+        raise ListenError(f"cannot listen on {HostPort(host, port)}: {reason}; {remedy}give another address") from error
