@@ -18,6 +18,7 @@ import pykraft
 from pykraft.chaos.schedule import load_schedule
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.conformance import report
+from pykraft.conformance.known import KnownFailures
 from pykraft.journal.file import read_journal
 from pykraft.lab.guard import start_time
 from pykraft.log.metadata_log import MetadataLog
@@ -50,6 +51,7 @@ from tools.public_api.samples import (
     started,
 )
 from tools.public_api.stored import PROPERTIES, create_topic
+from tools.public_api.trimmed_log import CORDONED
 from tools.release_history import releases
 
 
@@ -412,6 +414,7 @@ def test_a_stored_conformance_report_loads_with_the_reason_text_of_a_passed_case
         "ee1b7011": "6",
         "f0ee0824": "7",
         "142d0435": "8",
+        "1e335320": "9",
     }
     suite = suites[request.node.callspec.id]
     path = stored / "report-note.json.gz"
@@ -599,3 +602,39 @@ def test_a_run_that_ended_in_the_further_restart_of_a_broker_is_resumed_and_roll
         stages.nodes.on_restart = lambda node_id: restarts.append((node_id, stages.nodes.mode(node_id).label))
         assert stages.run(goal, print, TIMEOUT_S).reached
     assert [mode for node_id, mode in restarts if node_id == 1] == expected_restarts
+
+
+@since("0.14.0")
+def test_a_stored_trimmed_log_shows_the_election_and_the_changes_before_its_snapshot(stored):
+    log = stored / "trimmed"
+    diagnosis = run("log", "diagnose", "--json", log)
+    (election,) = (each for each in diagnosis.documents() if each["kind"] == "unclean-election")
+    assert diagnosis.code == 1
+    assert election["offset"] < pykraft.open_log(log).checkpoints[0].end.offset
+    changes = pykraft.open_log(log).history(config="retention.ms")
+    assert [(each.kind, each.old, each.new) for each in changes] == [("first-seen", None, "2"), ("config", "2", "3")]
+
+
+@since("0.14.0")
+def test_a_stored_text_dump_with_records_of_kafka_4_opens_as_a_log(stored):
+    log = pykraft.open_log(stored / "dump-new-records.txt")
+    assert type([*log][-1].message).__name__ == "ClearElrRecord"
+    assert log.image().brokers[7].cordoned_directories == (CORDONED,)
+
+
+@since("0.14.0")
+def test_stored_known_failures_with_added_cases_and_the_report_of_a_listed_pass_load_without_loss(stored):
+    known = stored / "known-added.txt"
+    assert [*KnownFailures.of_file(known).listed] == known.read_text().split()
+    path = stored / "report-listed.json.gz"
+    written = json.loads(gzip.decompress(path.read_bytes()))
+    assert [case["passed_but_listed"] for case in written["cases"]] == [True]
+    assert includes(json.loads(msgspec.json.encode(report.load(path))), written)
+
+
+@since("0.14.0")
+def test_a_stored_plan_can_accept_the_findings_about_users_in_a_trimmed_log(stored):
+    ids = [f"not-compared:replayed-log:users:{each}" for each in ("SCRAM-SHA-256:bob", "unreadable")]
+    plan = stored / "plan.toml"
+    plan.write_text(plan.read_text().replace("# accept = []", f"accept = {json.dumps(ids)}"))
+    assert set(read_plan(plan).accept) == set(ids)

@@ -19,7 +19,7 @@ from unittest.mock import patch
 
 import trio
 
-from tools.public_api import checkout_arguments, commands, dual_write, further_restart
+from tools.public_api import checkout_arguments, commands, dual_write, further_restart, trimmed_log
 from tools.public_api.endpoint import failing_run, names_stopped_clients, run_that_stops_a_client
 from tools.public_api.members import find
 from tools.public_api.samples import (
@@ -117,25 +117,34 @@ def main() -> None:
             _voter_with_two_listeners()
             with patch("sys.executable", "/opt/pykraft/bin/python"):  # Without that file, the jar starts python3.
                 _must("lab", "launcher", "launcher.jar")
-        if find("pykraft.conformance.case:if_possible") is not None:
-            _report_with_a_note()
-            _survey_with_a_renamed_segment()
-        if find("pykraft.migration.refused_logs") is not None:
-            _survey_of_a_damaged_disk()
-            dual_write.store_unusual_configs()
-            dual_write.store_refusals()
-        if find("pykraft.migration.claim_record") is not None:
-            _survey_of_a_short_segment()
-            dual_write.store_claims()
-        if find("pykraft.conformance.endpoint.fixed_cases") is not None:
-            _endpoint_report_with_cut_traffic()
-        if find("pykraft.conformance.controller.histories") is not None:
-            _report_of_histories()
-            dual_write.store_rejected_write()
-        if find("pykraft.migration_tools.unchecked_brokers") is not None:
-            further_restart.store_states()
+        _samples_since_0_7()
         for lock in Path().rglob(".lock"):
             lock.unlink()
+
+
+def _samples_since_0_7() -> None:
+    """Store the samples that 0.7.0 and later releases have added, as far as the checkout has their code."""
+    if find("pykraft.conformance.case:if_possible") is not None:
+        _report_with_a_note()
+        _survey_with_a_renamed_segment()
+    if find("pykraft.migration.refused_logs") is not None:
+        _survey_of_a_damaged_disk()
+        dual_write.store_unusual_configs()
+        dual_write.store_refusals()
+    if find("pykraft.migration.claim_record") is not None:
+        _survey_of_a_short_segment()
+        dual_write.store_claims()
+    if find("pykraft.conformance.endpoint.fixed_cases") is not None:
+        _endpoint_report_with_cut_traffic()
+    if find("pykraft.conformance.controller.histories") is not None:
+        _report_of_histories()
+        dual_write.store_rejected_write()
+    if find("pykraft.migration_tools.unchecked_brokers") is not None:
+        further_restart.store_states()
+    if find("pykraft.log_tools.partial_image") is not None:
+        trimmed_log.store_trimmed_log()
+        trimmed_log.store_dump_of_new_records()
+        _report_with_an_outdated_list()
 
 
 def _must(*words: object) -> str:
@@ -343,6 +352,18 @@ def _report_of_histories() -> None:
         assert run(*command_for_both, "--report", "report-histories.json").code == 1
         _must(*command, "--known-failures", "known-histories.txt", "--rewrite-known")
     _compress(Path("report-histories.json")).unlink()
+
+
+def _report_with_an_outdated_list() -> None:
+    """Store known failures with the cases that were added to a released suite, and a report of a listed case's pass."""
+    from pykraft.conformance.known import ADDED
+    from pykraft.testing import controller
+
+    Path("known-added.txt").write_text("".join(f"{each}\n" for each in sorted(ADDED)))
+    with controller() as c:
+        command = "conformance", "controller", "--bootstrap-controller", c.address, "--case", "C-PID-01"
+        assert run(*command, "--known-failures", "known.txt", "--report", "report-listed.json").code == 1
+    _compress(Path("report-listed.json")).unlink()
 
 
 def _voter_with_two_listeners() -> None:

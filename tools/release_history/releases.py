@@ -27,6 +27,7 @@ RELEASES: Final = (
     Release("0.11.0", "ee1b7011"),
     Release("0.12.0", "f0ee0824"),
     Release("0.13.0", "142d0435"),
+    Release("0.14.0", "1e335320"),
 )
 """All releases of pykraft, oldest first."""
 
