@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import threading
 from collections.abc import Iterator
@@ -15,15 +16,34 @@ def ending_signals() -> list[signal.Signals]:
     return [signal.SIGINT, signal.SIGTERM, *([] if is_hangup_ignored else [signal.SIGHUP])]
 
 
+def obey_signals_as_pid_1() -> None:
+    """Let SIGTERM and SIGHUP end a container's first process, as they end any other process that has no handler.
+
+    The kernel discards such a signal for PID 1, so a command that is stopped while it starts would go on running.
+    """
+    if os.getpid() == 1:
+        for number in _signals_without_handler():
+            signal.signal(number, _end_at_once)
+
+
 @contextmanager
 def terminated_as_interrupted() -> Iterator[None]:
     """Treat SIGTERM and SIGHUP like Ctrl-C during the block, unless they are ignored or have a handler."""
     with ExitStack() as stack:
         if threading.current_thread() is threading.main_thread():  # Only the main thread gets signals.
-            for number in ending_signals():
-                if number is not signal.SIGINT and signal.getsignal(number) is signal.SIG_DFL:
-                    stack.callback(signal.signal, number, signal.signal(number, _interrupt))
+            for number in _signals_without_handler():
+                stack.callback(signal.signal, number, signal.signal(number, _interrupt))
         yield
+
+
+def _signals_without_handler() -> list[signal.Signals]:
+    """Return those of SIGTERM and SIGHUP that would end the process at once."""
+    defaults = signal.SIG_DFL, _end_at_once
+    return [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) in defaults]
+
+
+def _end_at_once(number: int, frame: FrameType | None) -> None:
+    os._exit(128 + number)  # A shell and a container engine report this code for a process that the signal has ended.
 
 
 def _interrupt(number: int, frame: FrameType | None) -> None:

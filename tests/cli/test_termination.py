@@ -1,6 +1,7 @@
 """A command that is terminated or loses its terminal leaves no file and no process behind."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -24,6 +25,38 @@ def test_the_temporary_copy_of_stdin_is_removed_on_a_signal(name, tmp_path):
         until(lambda: [*tmp_path.glob("*/stdin")], "the copy is begun", deadline_s=60)
         process.send_signal(signal.Signals[name])
     assert (process.returncode, [*tmp_path.iterdir()]) == (2, [])
+
+
+AS_PID_1 = ("unshare", "--map-root-user", "--pid", "--kill-child")
+
+
+def run_as_pid_1(trigger, *words, **options):
+    """Run a command as a container's first process, which gets SIGTERM at the first audit event of a condition."""
+    if not shutil.which("unshare") or subprocess.run([*AS_PID_1, "true"], capture_output=True).returncode:
+        pytest.skip("needs the right to create a PID namespace")
+    program = f"""
+import os, signal, sys
+from pykraft.cli.main import main
+pending = [signal.SIGTERM]
+sys.addaudithook(lambda event, details: pending and {trigger} and os.kill(1, pending.pop()))
+sys.exit(main())
+"""
+    command = [*AS_PID_1, sys.executable, "-c", program, *map(str, words)]
+    return subprocess.run(command, input=b"", capture_output=True, timeout=DEADLINE_S, **options)
+
+
+@pytest.mark.integration
+def test_a_controller_that_is_pid_1_ends_on_a_sigterm_during_its_imports(tmp_path):
+    trigger = "event == 'import' and details[0] == 'pykraft.server.node'"
+    done = run_as_pid_1(trigger, "controller", "--listen", "127.0.0.1:0", "--data", tmp_path)
+    assert (done.returncode, done.stdout) == (128 + signal.SIGTERM, b""), done.stderr
+
+
+@pytest.mark.integration
+def test_a_log_command_that_is_pid_1_still_removes_its_copy_of_stdin_on_sigterm(tmp_path):
+    trigger = "event == 'open' and str(details[0]).endswith('/stdin')"
+    done = run_as_pid_1(trigger, "log", "history", "-", env=os.environ | {"TMPDIR": str(tmp_path)})
+    assert (done.returncode, done.stderr, [*tmp_path.iterdir()]) == (2, b"", [])
 
 
 def with_hangup(handler):
