@@ -66,8 +66,17 @@ def _check_writable(directory: Path) -> None:
     existing = next(each for each in (directory, *directory.absolute().parents) if os.path.exists(each))
     for path in (existing, directory / FILE_NAME):
         if os.path.exists(path) and not os.access(path, os.W_OK):
-            owner = path.stat().st_uid
-            raise ConfigError(
-                f"{path} belongs to user {owner}, and this container runs as user {os.getuid()}: add `user:"
-                f' "{owner}"` to the service (--user {owner} for docker run), or change the owner of the volume'
-            )
+            raise ConfigError(_why_not_writable(path, directory))
+
+
+def _why_not_writable(path: Path, directory: Path) -> str:
+    """Explain why this user cannot write to `path`, which the data directory needs, and say what to change."""
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        return f"{path} is on a read-only file system: mount a writable volume at {directory}"
+    owner = path.stat().st_uid
+    if owner == os.getuid():
+        return f"the mode of {path} forbids its owner, user {owner}, to write: run `chmod u+w` on it"
+    return (
+        f"{path} belongs to user {owner}, and this container runs as user {os.getuid()}: add `user:"
+        f' "{owner}"` to the service (--user {owner} for docker run), or change the owner of the volume'
+    )

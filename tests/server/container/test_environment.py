@@ -5,6 +5,7 @@ images.
 import os
 import socket
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -181,8 +182,25 @@ def test_the_data_directory_precedence_is_existing_data_then_log_dirs_then_a_mou
     with pytest.raises(ConfigError, match="both hold a cluster"):
         start({})
     monkeypatch.setattr(os, "access", lambda *_: False)
+    monkeypatch.setattr(os, "getuid", lambda: earlier.stat().st_uid + 1)
     with pytest.raises(ConfigError, match=f'user: "{earlier.stat().st_uid}"'):
         start(configured)
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_owner", "remedy"),
+    [(os.ST_RDONLY, True, "writable volume"), (os.ST_RDONLY, False, "writable volume"), (0, True, "chmod u+w")],
+)
+def test_another_user_is_not_advised_where_that_would_not_make_the_data_directory_writable(
+    start, tmp_path, monkeypatch, flags, is_owner, remedy
+):
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    monkeypatch.setattr(os, "getuid", lambda: tmp_path.stat().st_uid + (not is_owner))
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_flag=flags))
+    with pytest.raises(ConfigError) as refused:
+        start({})
+    assert remedy in str(refused.value)
+    assert "--user" not in str(refused.value)
 
 
 async def test_a_busy_default_metrics_port_does_not_stop_the_controller(start, nursery, monkeypatch, caplog):
