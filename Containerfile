@@ -17,5 +17,6 @@ ENV PYKRAFT_CONTAINER_ROOT=/
 USER 10001
 VOLUME /data
 EXPOSE 8080 9093 9404
-HEALTHCHECK --start-period=10s CMD ["python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9404/readyz')"]
+# Docker and Podman pass http_proxy on to a container, and a proxy cannot reach the container's loopback address.
+HEALTHCHECK --start-period=10s CMD ["python", "-c", "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:9404/readyz')"]
 ENTRYPOINT ["pykraft", "controller", "--env"]

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener, url2pathname
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener, url2pathname
 
 import jwt
 import msgspec
@@ -20,6 +20,7 @@ import trio
 from jwt.utils import base64url_decode, base64url_encode
 
 from pykraft.common import real_time
+from pykraft.common.address import is_loopback
 from pykraft.common.documents import decode_json
 from pykraft.common.user_files import UserFileError, as_utf8, read_bytes
 from pykraft.config.kafka_config import KafkaConfig
@@ -67,6 +68,24 @@ class _SameSchemeRedirects(HTTPRedirectHandler):
 
     def redirect_request(self, req: Request, *arguments: Any) -> Request | None:
         return super().redirect_request(req, *arguments) if urlsplit(arguments[-1]).scheme == req.type else None
+
+
+class _ProxyUnlessLoopback(ProxyHandler):
+    """Uses the environment's proxy, such as `https_proxy`, except for a loopback host, which the proxy cannot reach."""
+
+    route = ""
+    """The end of an error message about the latest request: empty, or its proxy and how to avoid that."""
+
+    def proxy_open(self, req: Request, proxy: str, scheme: str) -> Any:
+        host, direct = urlsplit(req.full_url).hostname or "", req.host
+        self.route = ""
+        if is_loopback(host):
+            return None
+        try:
+            return super().proxy_open(req, proxy, scheme)
+        finally:
+            if req.host != direct:  # It is now the proxy's address, without the credentials.
+                self.route = f" (through the proxy {req.host}; to connect directly, add {host} to no_proxy)"
 
 
 class ProviderKeys:
@@ -150,7 +169,8 @@ class ProviderKeys:
 
     def _fetch(self) -> bytes:
         """Get the key set over HTTP, with Kafka's exponential backoff."""
-        opener = build_opener(HTTPSHandler(context=self._context), _SameSchemeRedirects)
+        proxy = _ProxyUnlessLoopback()
+        opener = build_opener(proxy, HTTPSHandler(context=self._context), _SameSchemeRedirects)
         deadline, wait_s = real_time.monotonic() + self._backoff_s_max, self._backoff_s
         while True:
             try:
@@ -161,8 +181,8 @@ class ProviderKeys:
                 if isinstance(error, HTTPError):
                     error.close()  # It holds the connection.
                 if real_time.monotonic() + wait_s > deadline:
-                    raise
-                log.warning("%s failed, retrying in %.1f s: %s", self._shown, wait_s, error)
+                    raise OSError(f"{error}{proxy.route}") from error
+                log.warning("%s failed, retrying in %.1f s: %s%s", self._shown, wait_s, error, proxy.route)
                 real_time.sleep(wait_s)
                 wait_s *= 2
         if len(data) > FILE_BYTES_MAX:

@@ -7,7 +7,6 @@ read a response.
 from __future__ import annotations
 
 import hmac
-import ipaddress
 import logging
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -20,6 +19,7 @@ import h11
 import msgspec
 import trio
 
+from pykraft.common.address import is_loopback
 from pykraft.common.descriptors import DESCRIPTORS_RESERVED
 from pykraft.common.documents import DocumentError, decode_json
 from pykraft.errors import PykraftError
@@ -190,14 +190,6 @@ class HttpServer:
 
 def _json(value: object, headers: Mapping[str, str]) -> Content:
     return Content("application/json", msgspec.json.encode(value) + b"\n", headers)
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether a host is `localhost` or a loopback IP address."""
-    try:
-        return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
 
 
 def _is_local(host: str) -> bool:

@@ -12,7 +12,8 @@ from typing import NamedTuple, TypeAlias
 
 import trio
 
-from pykraft.server.http import HttpServer, is_loopback
+from pykraft.common.address import is_loopback
+from pykraft.server.http import HttpServer
 from pykraft.server.network.listener import bind
 from pykraft.ui.changes import Changes
 from pykraft.ui.page import Page

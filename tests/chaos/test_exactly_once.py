@@ -2,7 +2,7 @@
 
 import json
 from contextlib import closing
-from urllib.request import ProxyHandler, Request, build_opener
+from urllib.request import Request
 
 import pytest
 
@@ -14,6 +14,7 @@ from pykraft.testing import cluster
 from tests.chaos.counting import PATIENCE_S, Committed, counts_after, streams_command
 from tests.chaos.runs import HERE, verdict_of
 from tests.lab.helpers import ensure_more
+from tests.support.proxies import open_directly
 
 pytestmark = [pytest.mark.nightly, pytest.mark.oracle, pytest.mark.timeout(900)]
 
@@ -83,7 +84,7 @@ def test_a_kafka_connect_exactly_once_source_connector_writes_each_line_of_a_fil
         worker = connect_worker(tmp_path, c.bootstrap_servers, port).start()
         try:
             worker.wait_log("Kafka Connect started", PATIENCE_S)
-            with build_opener(ProxyHandler({})).open(request, timeout=PATIENCE_S) as response:
+            with open_directly(request, timeout=PATIENCE_S) as response:
                 assert response.status == 201
             worker.wait_for(lambda: len(output.read()[None]) >= len(lines), "copied the file", PATIENCE_S)
         finally:

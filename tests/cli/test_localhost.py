@@ -1,6 +1,5 @@
 """Starts the commands that listen on `localhost` under other machines' hosts files, and behind a proxy."""
 
-import os
 import sys
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
@@ -9,13 +8,13 @@ from urllib.parse import urlsplit
 import pytest
 
 from pykraft.common.address import HostPort
-from pykraft.common.ports import HeldPort
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.transport import BlockingConnection
 from tests.log_tools.samples import CONTROLLER_DATA
 from tests.support import hosts_file
 from tests.support.command import DEADLINE_S, started
+from tests.support.proxies import behind_closed_proxy
 
 pytestmark = pytest.mark.integration
 
@@ -49,9 +48,7 @@ def voters_of(ready):
 )
 def test_every_address_of_localhost_serves_clients_at_the_advertised_port(tmp_path, machine, has_proxy):
     with ExitStack() as stack:
-        closed = stack.enter_context(closing(HeldPort("127.0.0.1", 0)))
-        variables = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-        variables |= {"http_proxy": f"http://127.0.0.1:{closed.port}"} if has_proxy else {}
+        variables = behind_closed_proxy() if has_proxy else None
 
         def start(*words):
             program = sys.executable, "-P", hosts_file.__file__, machine

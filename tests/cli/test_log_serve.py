@@ -2,8 +2,6 @@
 
 import json
 import shutil
-import urllib.error
-import urllib.request
 
 import pytest
 
@@ -12,6 +10,7 @@ from pykraft.common.address import HostPort
 from pykraft.journal.file import read_journal
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
 from tests.support.command import send, started
+from tests.support.proxies import open_directly
 
 pytestmark = pytest.mark.integration
 
@@ -53,7 +52,7 @@ def test_a_paused_replay_can_be_advanced_over_http_and_supports_the_faults_journ
             while json.loads(replay.line())["event"] != "broker_registered":
                 pass
         assert [post(ready, "/replay/advance", {"until": each}) for each in (5, {"topi": "a"})] == [409, 400]
-        with urllib.request.urlopen(ready["ui"], timeout=WAIT_S) as page:
+        with open_directly(ready["ui"], timeout=WAIT_S) as page:
             assert page.status == 200
     assert "--isolate" not in replay.stderr
     with (tmp_path / "journal").open("rb") as file:

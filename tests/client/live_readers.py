@@ -2,7 +2,6 @@
 
 import json
 import re
-import urllib.request
 from contextlib import suppress
 from functools import partial
 from itertools import dropwhile
@@ -22,6 +21,7 @@ from pykraft.protocol.messages.create_acls_response import CreateAclsResponseDat
 from pykraft.transport import BlockingConnection, FrameError
 from tests.support import waiting
 from tests.support.command import PYKRAFT
+from tests.support.proxies import open_directly
 
 DEADLINE_S = 120.0
 until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.05)
@@ -101,7 +101,7 @@ class LiveReaders:
         """Return the number and offset of the change that `log view` shows at `offset` (default: the newest)."""
         link = self.view.wait_event(lambda event: True, "served the page", DEADLINE_S)["ui"]
         query = "" if offset is None else f"?at={offset}"
-        with urllib.request.urlopen(f"{link}view{query}", timeout=DEADLINE_S) as response:
+        with open_directly(f"{link}view{query}", timeout=DEADLINE_S) as response:
             found = re.search(r"Change ([\d,]+) of [\d,]+, offset ([\d,]+)", response.read().decode())
         return (0, -1) if found is None else tuple(int(each.replace(",", "")) for each in found.groups())
 

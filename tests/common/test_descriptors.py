@@ -4,7 +4,6 @@ import socket
 import subprocess
 import sys
 from contextlib import ExitStack
-from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -16,6 +15,7 @@ from pykraft.protocol.messages.create_topics_request import CreatableTopic, Crea
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.transport import BlockingConnection
 from tests.support.command import started
+from tests.support.proxies import open_directly
 
 pytestmark = pytest.mark.integration
 
@@ -61,7 +61,7 @@ def test_idle_connections_do_not_exhaust_the_descriptors_of_active_clients(tmp_p
         for address in (ready["listener"], ready["metrics"]):
             for _ in range(SILENT_CONNECTIONS):
                 stack.enter_context(socket.create_connection(HostPort.parse(address), TIMEOUT_S))
-        with build_opener(ProxyHandler({})).open(f"http://{ready['metrics']}/healthz", timeout=TIMEOUT_S) as health:
+        with open_directly(f"http://{ready['metrics']}/healthz", timeout=TIMEOUT_S) as health:
             assert health.status == 200
         request = CreateTopicsRequestData(topics=[CreatableTopic("t", 1, 1)], timeout_ms=10_000)
         for connection in (client(), established):

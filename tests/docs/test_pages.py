@@ -36,6 +36,7 @@ from pykraft.cli.completion import subparsers
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
 from tests.support.command import started
+from tests.support.proxies import behind_closed_proxy
 
 ROOT: Final = Path(__file__).parents[2]
 DATA: Final = ROOT / "tests/data/log/controller-3.9.1"
@@ -99,7 +100,7 @@ def run_python(page: str, folder: Path, *, needs_kafka: bool) -> None:
     command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "-p", "no:cacheprovider"]
     if "`trio_mode = true`" in PAGES[page]:
         command += ["-o", "trio_mode=true"]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    environment = {**(os.environ if needs_kafka else behind_closed_proxy()), "PYTHONPATH": str(ROOT)}
     if "import pytest_asyncio" in PAGES[page]:  # tools/setup installs it beside the environment's packages.
         environment["PYTHONPATH"] += f"{os.pathsep}{Path(pytest.__file__).parents[4] / 'pytest-asyncio'}"
         command += ["-o", "asyncio_default_fixture_loop_scope=function"]
@@ -214,7 +215,7 @@ def controlled(folder: Path) -> Iterator[str]:
 
 
 def run_with_control(control: str, folder: Path, command: list[str]) -> None:
-    environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    environment = {**behind_closed_proxy(), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     done = subprocess.run(
         [word.replace(CONTROL, control) for word in command],
         cwd=folder,

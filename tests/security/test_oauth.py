@@ -137,8 +137,7 @@ def https_provider(name):
 
 
 @pytest.mark.integration
-def test_an_https_jwks_endpoint_is_verified_with_the_truststore_in_sasl_jaas_config(tmp_path, monkeypatch):
-    monkeypatch.setenv("no_proxy", HOST)
+def test_an_https_jwks_endpoint_is_verified_with_the_truststore_in_sasl_jaas_config(tmp_path):
     trusting = f'ssl.truststore.type=PEM ssl.truststore.location="{trust_file(tmp_path)}"'
 
     def principal(url, options, retry_ms=0):

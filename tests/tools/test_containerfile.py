@@ -20,6 +20,7 @@ from pykraft.client.control import ControlRequestError, send
 from pykraft.common.address import HostPort
 from pykraft.server.container import environment, volumes
 from tests.support.command import started
+from tests.support.proxies import behind_closed_proxy
 
 pytestmark = pytest.mark.integration
 
@@ -62,7 +63,8 @@ BITNAMI = {f"KAFKA_CFG_{name}": value for name, value in CONTROLLER.items()} | {
 def container(root: Path, variables: dict[str, str], *command: str) -> Iterator[dict[str, Any]]:
     """Run the Containerfile's ENTRYPOINT and health check without a container, and yield the `ready` event.
 
-    The directory `root` stands in for the container's file system root.
+    The directory `root` stands in for the container's file system root. The health check gets a proxy, as it does
+    from Docker's or Podman's configuration.
     """
     lines = re.findall(r"^(?:ENTRYPOINT|HEALTHCHECK.* CMD) (.*)$", RECIPE.read_text("utf-8"), re.MULTILINE)
     health, entry = map(json.loads, lines)
@@ -72,7 +74,7 @@ def container(root: Path, variables: dict[str, str], *command: str) -> Iterator[
     with started(program=words, env=inherited | variables | {environment.ROOT: str(root)}) as controller:
         ready = controller.ready
         check = health[-1].replace("9404", ready["metrics"].rpartition(":")[2])
-        subprocess.run([sys.executable, "-c", check], timeout=TIMEOUT_S, check=True)
+        subprocess.run([sys.executable, "-c", check], env=behind_closed_proxy(), timeout=TIMEOUT_S, check=True)
         yield ready
 
 

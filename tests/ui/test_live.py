@@ -6,7 +6,6 @@ import signal
 import subprocess
 import sys
 import urllib.error
-import urllib.request
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from pykraft.ui import page_process
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.live import LivePages
 from tests.support.command import started
+from tests.support.proxies import open_directly
 from tests.support.waiting import until
 from tests.ui.conftest import Open
 
@@ -123,13 +123,13 @@ def test_the_ui_needs_a_token_unless_it_listens_on_loopback(host: str, has_token
     words = ("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--ui", f"{host}:0")
     with started(*words) as controller:
         link = controller.ready["ui"].replace("0.0.0.0", "127.0.0.1")
-        with urllib.request.urlopen(link) as response:
+        with open_directly(link) as response:
             assert "script-src 'self'" in response.headers["Content-Security-Policy"]
         root, _, token = link.removesuffix("/").rpartition("/")
         assert (len(token) > 40) == has_token
         if has_token:
             with pytest.raises(urllib.error.HTTPError, match="401") as refused:
-                urllib.request.urlopen(root)
+                open_directly(root)
             refused.value.close()
 
 

@@ -22,7 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
-from urllib.request import urlopen
+from urllib.request import ProxyHandler, build_opener
 
 from playwright.sync_api import Browser, Page, ViewportSize, sync_playwright
 
@@ -134,14 +134,14 @@ def heartbeats_ms(folder: Path, *, has_page: bool) -> float:
 @contextmanager
 def _followed(link: str) -> Iterator[None]:
     """Poll the requests page during the block, as an open browser tab would."""
-    is_open = True
+    is_open, browser = True, build_opener(ProxyHandler({}))
 
     def follow() -> None:
         version = None
         while is_open:
-            with urlopen(f"{link}/more?version={version}") as response:
+            with browser.open(f"{link}/more?version={version}") as response:
                 version = json.load(response)["version"]
-            with urlopen(f"{link}/view?page=requests") as response:
+            with browser.open(f"{link}/view?page=requests") as response:
                 assert json.load(response)["nodes"]
 
     with ThreadPoolExecutor(1) as thread:

@@ -11,11 +11,11 @@ from typing import Annotated, Final
 
 import trio
 
-from pykraft.common.address import HostPort
+from pykraft.common.address import HostPort, is_loopback
 from pykraft.faults.plan import planned_rules
 from pykraft.server.diagnostics import run_diagnostic
 from pykraft.server.events import Emit, with_ready
-from pykraft.server.http import HttpServer, is_loopback
+from pykraft.server.http import HttpServer
 from pykraft.server.network.listener import bind
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError

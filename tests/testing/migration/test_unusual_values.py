@@ -2,7 +2,6 @@
 
 import json
 from random import Random
-from urllib.request import urlopen
 
 import pytest
 
@@ -13,6 +12,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.transport import BlockingConnection
+from tests.support.proxies import open_directly
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -190,7 +190,7 @@ def test_the_web_ui_shows_an_acl_that_cannot_be_written_to_zookeeper(kafka_migra
     link = m.controller.ui()
 
     def shows_it():
-        with urlopen(f"{link}view?tab=migration", timeout=60) as response:
+        with open_directly(f"{link}view?tab=migration", timeout=60) as response:
             page = response.read().decode()
         return "Group:a/b: no znode can have" in page and "No differences" not in page
 
