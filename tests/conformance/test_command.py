@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +13,7 @@ import trio
 
 import pykraft.testing
 from pykraft.cli import main
+from pykraft.conformance.broker.process import CommandProcess
 from pykraft.conformance.case import FailedError
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.runner import UNREACHABLE
@@ -269,3 +271,17 @@ def test_an_address_prefixed_with_a_listener_name_or_node_id_is_refused_with_adv
     with pytest.raises(SystemExit, match="2"):
         main.parse(["conformance", "controller", flag, f"{prefix}127.0.0.1:9093"])
     assert f"leave out {prefix}" in capsys.readouterr().err
+
+
+@pytest.mark.integration
+def test_the_broker_suite_prints_its_own_warnings_but_not_those_of_its_controller(tmp_path, monkeypatch, caplog):
+    async def warn_and_start(process, values, start=CommandProcess.start):
+        logging.getLogger("pykraft.server.refusals").warning("Broker 101 cannot join")
+        await start(process, values)
+
+    monkeypatch.setattr(CommandProcess, "start", warn_and_start)
+    (known := tmp_path / "known.txt").write_text("B-HB\n")
+    broker = sys.executable, str(Path(__file__).with_name("broker_process.py")), "{properties}"
+    options = "--case", "B-REG-02", "--release", "3.9", "--known-failures", str(known)
+    assert conformance("broker", *options, "--", *broker) == 0
+    assert [each.name for each in caplog.records if each.levelno == logging.WARNING] == ["pykraft.conformance.known"]

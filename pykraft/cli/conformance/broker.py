@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import logging
 import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
@@ -68,6 +69,9 @@ async def _test_broker(options: argparse.Namespace) -> int:
 
 async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Group[B]], mode: list[str]) -> int:
     selected, results = selection(options, groups), output(options)
+    # The controller and the peer brokers would warn of the faults that the cases inject, which reads like a finding.
+    logging.getLogger("pykraft").setLevel(logging.ERROR)
+    logging.getLogger("pykraft.conformance").setLevel(logging.WARNING)
     start = ["--attach"] if options.attach else ["--", *options.command]
     with nullcontext(options.data) if options.data else TemporaryDirectory(prefix="pykraft-broker-") as name:
         directory = Path(name)
