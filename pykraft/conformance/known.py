@@ -44,6 +44,7 @@ RELAXED: Final = frozenset(
     B-ISR-01 B-ISR-02 B-ISR-03 B-ISR-04 B-ISR-06 B-ISR-07 B-ISR-08 B-ISR-09 B-ISR-10 B-ISR-11
     Z-LSR-01 Z-LSR-02 Z-LSR-03 Z-LSR-04 Z-LSR-05 Z-LSR-07 Z-LSR-08 Z-REG-02 Z-REG-03 Z-UMR-05
     Z-STP-01 Z-STP-02 Z-STP-03 Z-STP-05 Z-STP-06 Z-STP-07
+    B-APP-13 B-SHD-07 Z-STP-12 Z-STP-15
     """.split()  # noqa: SIM905 - a table
 )
 """The ids of the cases that are more lenient than in earlier versions of the suite, or that failed correct targets.
@@ -59,6 +60,7 @@ ADDED: Final = frozenset(
     """
     B-APP-12 B-APP-13 B-APP-14 B-APP-15 B-DIR-04 B-SHD-07 C-MIG-59 Z-UMR-07 Z-UMR-08 Z-LSR-09 Z-LSR-10 Z-LSR-11 Z-LSR-12
     Z-STP-10 Z-STP-11 Z-STP-12 Z-STP-13 Z-STP-14 Z-STP-15
+    Z-STP-16 Z-UMR-09
     """.split()  # noqa: SIM905 - a table
 )
 """The ids of the cases that were added to a released suite, so that an older known-failures file cannot list them."""
@@ -115,7 +117,7 @@ class KnownFailures:
             if result.id in ADDED and is_unlisted and result.step is not None and (symptoms := _symptoms(result)):
                 alike = next((id_ for id_, known in listed.items() if symptoms <= known), None)
                 if alike is not None:
-                    result.reason = f"{result.step} fails like the known failure {alike}: {outcome(result)}"
+                    result.reason = f"{result.step} fails like the known failure {alike}"
                     result.verdict, result.cause, result.rows = Verdict.SKIP, None, []
                     result.step = result.expected = result.got = None
 

@@ -69,6 +69,8 @@ async def run_cases(
     timeout_s: float = RESPONSE_TIMEOUT_S,
     quiet_s: float = QUIET_PERIOD_S,
     attempts: int = ATTEMPTS,
+    *,
+    strict: bool = True,
 ) -> Outcome:
     """Run a case or some groups against a simulated broker, with a mutant if there is one."""
     await trio.Path(directory).mkdir(parents=True, exist_ok=True)
@@ -80,7 +82,7 @@ async def run_cases(
         needs: dict[str, set[Need]] = {}
         changes = Changes(lambda: process.changes)
         async with kind.started(settings) as target:
-            selection = Selection(run=[run_only], like_kafka=RELEASE, strict=True, allowed=list(Option))
+            selection = Selection(run=[run_only], like_kafka=RELEASE, strict=strict, allowed=list(Option))
             results = await run(
                 [_noting_needs(group, needs) for group in GROUPS], target, selection, watcher=changes, attempts=attempts
             )

@@ -12,13 +12,15 @@ from msgspec.structs import replace
 
 from pykraft.broker.apis.init_producer_id import ProducerIds
 from pykraft.common.address import HostPort
+from pykraft.conformance.broker.duties import WAIT_MS
+from pykraft.conformance.broker.topic import produced
 from pykraft.conformance.wire import framed
 from pykraft.conformance.zk_broker.target import COMMANDS
 from pykraft.gate import Gate, NoResponseError
 from pykraft.journal.request import Request
 from pykraft.lab.ports import is_open
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.frame import encode_request
+from pykraft.protocol.frame import encode_request, encode_response
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 
@@ -149,6 +151,30 @@ class Defect:
             self.changes += 1
             await trio.sleep(request.message.timeout_ms / 1000)
         return response
+
+    async def has_the_default_lag_limit(self, request, deliver):
+        self._clients.replicas.lag_time_max_s = 30
+        return await deliver(request.sent)
+
+    async def waits_out_fetches(self, request, deliver):
+        """A consumer's Fetch that may wait gets its response only when MaxWaitMs ends."""
+        self._clients.listener.gate = Gate(self)
+        if request.api == "Fetch" and request.message.max_wait_ms == WAIT_MS:
+            await trio.sleep(WAIT_MS / 1000)
+        return await deliver(request.sent)
+
+    async def waits_out_fetches_and_acknowledges_waiting_producers(self, request, deliver):
+        request.answer = await self.waits_out_fetches(request, deliver)
+        if request.api != "Produce" or request.message.timeout_ms != WAIT_MS:
+            return request.answer
+        response = request.response
+        produced(response).error_code = 0
+        return encode_response(ApiKey.PRODUCE, request.version, request.header.correlation_id, response)
+
+    async def garbles_responses_to_waiting_fetches(self, request, deliver):
+        self._clients.listener.gate = Gate(self)
+        response = await deliver(request.sent)
+        return response[:6] if request.api == "Fetch" and request.message.max_wait_ms == WAIT_MS else response
 
     async def rejects_newer_broker_epochs(self, request, deliver):
         """KAFKA-9839."""

@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.broker.clients import ClientService
-from pykraft.image.model import TopicPartition
+from pykraft.image.model import NO_LEADER, TopicPartition
 from pykraft.migration.propagator import LEADER_DURING_DELETE, RequestType
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode
@@ -147,7 +147,12 @@ class ZkModeApis:
             topic_id, partitions = self._topics[name]
             found = [
                 MetadataResponsePartition(
-                    ErrorCode.NONE, number, each.leader, each.leader_epoch, each.replicas, each.isr
+                    ErrorCode.LEADER_NOT_AVAILABLE if each.leader == NO_LEADER else ErrorCode.NONE,
+                    number,
+                    each.leader,
+                    each.leader_epoch,
+                    each.replicas,
+                    each.isr,
                 )
                 for number, each in partitions.items()
             ]

@@ -23,7 +23,7 @@ WITHOUT_ABILITY = {
     "unregistering a broker": "C-CLU-* C-GEN-17?",
     "ACLs, quotas and SCRAM": "C-CFG-11 C-GEN-3[5678]?",
     "a broker's connection to the controller, whatever the request": "B-CON-0[346] B-FLT-*",
-    "the metadata cache and the stopped replicas of a ZooKeeper-mode broker": "Z-UMR-0[2457] Z-STP-0[1235] Z-STP-10",
+    "the metadata cache and the stopped replicas of a ZooKeeper-mode broker": "Z-UMR-0[24579] Z-STP-0[1235] Z-STP-10",
 }
 """The MUST cases about whose subject the summary claims nothing."""
 

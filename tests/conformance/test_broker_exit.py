@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from pykraft.conformance.broker.target import Broker, Settings
-from pykraft.conformance.case import Group, Level, defect
+from pykraft.conformance.case import FailedError, Group, Level, defect
 from pykraft.conformance.report import load
 from pykraft.conformance.runner import Selection
 from pykraft.conformance.suite import Output, run_suite
@@ -38,3 +38,14 @@ async def test_an_unexpected_broker_exit_is_reported_with_the_current_and_the_pr
     [note] = load(path).notes
     assert "B-END-03; the case before was B-END-02" in note
     assert note in capsys.readouterr().out
+
+
+async def test_a_broker_that_exits_before_an_altered_response_is_told_the_api_and_not_the_fault_rule(tmp_path, nursery):
+    process = SimulatedProcess(nursery, str(RELEASE), quiet_s=3)
+    async with Broker.started(Settings(process, tmp_path, RELEASE, timeout_s=60)) as broker:
+        await broker.registering()
+        rule = broker.on("BrokerHeartbeat", times=2, change=lambda _request, _response: None)
+        await process.kill()
+        with pytest.raises(FailedError) as failure:
+            await broker.fired(rule, 2)
+    assert failure.value.expected == "BrokerHeartbeat request 1 of 2"

@@ -243,6 +243,16 @@ def test_failures_that_differ_only_in_topic_ids_and_broker_ids_are_the_same():
     assert new.reason.startswith("leading fails like the known failure C-MIG-27")
 
 
+def test_the_reason_for_skipping_a_new_case_does_not_repeat_the_brokers_log():
+    got = "the broker exited with code 0\nINFO the last line of its log"
+    older = applied("B-SHD-01", Verdict.FAIL, ["B-SHD-01"], expected="a heartbeat", got=got)
+    new = applied("B-SHD-07", Verdict.FAIL, [], step="stopping", expected="a heartbeat", got=got)
+    KnownFailures({"B-SHD-01": ""}).skip_known_set_ups([new], earlier=[older])
+    assert new.verdict is Verdict.SKIP
+    assert "B-SHD-01" in new.reason
+    assert "its log" not in new.reason
+
+
 def test_the_added_cases_exist():
     Selection().require(all_groups(), known.ADDED)
 

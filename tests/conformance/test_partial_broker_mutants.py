@@ -110,7 +110,7 @@ ZOOKEEPER_MODE = [
     ("Z-STP-05", applies_although_rejected("StopReplica"), "got 3 UNKNOWN_TOPIC"),
     ("Z-STP-06", on("AlterPartition", when=is_shrink, change_request={"broker_epoch": 0}), "brokerEpoch"),
     ("Z-STP-11", on("StopReplica", change_request=deletes_in()), "reassignment, the broker has to refuse"),
-    ("Z-STP-12", on("StopReplica", change_request=deletes_in()), "end a waiting Fetch"),
+    ("Z-STP-12", on("StopReplica", change_request=deletes_in()), "fail a waiting Produce"),
     ("Z-STP-08", on("AllocateProducerIds", nth=3, times=1, change_request={"broker_epoch": 0}), "brokerEpoch"),
 ]
 KRAFT_MODE = [

@@ -22,6 +22,7 @@ def outputs() -> Iterator[Output]:
     from tools.generators import (
         broker_differences,
         conformance_rules,
+        conformance_settings,
         diagrams,
         event_tables,
         fault_tables,
@@ -35,6 +36,7 @@ def outputs() -> Iterator[Output]:
 
     parts: Mapping[Path, Callable[[str], str]] = {
         broker_differences.PAGE: broker_differences.render,
+        conformance_settings.PAGE: conformance_settings.render,
         diagrams.PAGE: diagrams.render,
         event_tables.PAGE: event_tables.render,
         finding_codes.PAGE: finding_codes.render,

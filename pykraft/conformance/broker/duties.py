@@ -14,9 +14,10 @@ from typing import Final, NamedTuple, TypeAlias
 import trio
 
 from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
+from pykraft.conformance.broker.needed_settings import LAG_LIMIT
 from pykraft.conformance.broker.target import NODE_ID, Broker
 from pykraft.conformance.broker.topic import ALL, FETCH_BYTES, FETCH_VERSIONS, PRODUCE_VERSIONS, Layout, Topic, produced
-from pykraft.conformance.case import expect, one_of, require
+from pykraft.conformance.case import FailedError, expect, one_of, require
 from pykraft.conformance.wire import WireConnection, framed
 from pykraft.image.model import TopicPartition
 from pykraft.journal.request import Request
@@ -39,6 +40,10 @@ They span several of the broker's fetch waits and backoffs. Unlike seconds, they
 
 Check: TypeAlias = Callable[[Topic], Awaitable[None]]
 """Raises FailedError unless the broker fulfils a duty for a partition."""
+
+
+class LateResponseError(FailedError):
+    """The broker keeps a request waiting for longer than it should, but only as long as the client has allowed."""
 
 
 class Duty(NamedTuple):
@@ -88,7 +93,12 @@ async def _waiting_fetch(broker: Broker, partitions: Sequence[Topic]) -> Check:
 
     async def check(partition: Topic) -> None:
         connection, version = waiting[partition]
-        await connection.response(ApiKey.FETCH, version)
+        try:
+            await connection.response(ApiKey.FETCH, version)
+        except FailedError as failure:
+            if connection.has_timed_out:  # A real client's MaxWaitMs is short, by default 500 ms.
+                raise LateResponseError(failure.expected, failure.got, failure.field) from None
+            raise
 
     return check
 
@@ -178,7 +188,8 @@ async def _altering(broker: Broker, partitions: Sequence[Topic]) -> Check:
     def proposals(partition: Topic) -> Iterable[Request]:
         return filter(partition.altered_in, broker.requests.newest("AlterPartition"))
 
-    return await _repeated_requests(broker, partitions, "AlterPartition", proposals)
+    with broker.depending_on(LAG_LIMIT.key):  # The first requests are those that shrink the ISRs.
+        return await _repeated_requests(broker, partitions, "AlterPartition", proposals)
 
 
 NEW_PRODUCE: Final = Duty("refuse a new Produce", (LED, LED), _new_produce)

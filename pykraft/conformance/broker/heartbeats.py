@@ -9,6 +9,7 @@ import trio
 
 from pykraft.conformance.broker.feed import Feed
 from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.needed_settings import CONTROLLER_TIMEOUT, HEARTBEAT_INTERVAL
 from pykraft.conformance.broker.target import Broker, BrokerStage
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import FailedError, Group, Level, defect, expect, on, own_check, recommended, require
@@ -20,8 +21,6 @@ from pykraft.protocol.records.no_op_record import NoOpRecord
 GROUP: Final = Group[Broker]("B-HB", "BrokerHeartbeat")
 
 HEARTBEATS: Final = 12
-REQUEST_TIMEOUT_MS: Final = 1000
-"""The broker's controller.socket.timeout.ms, lowered to shorten the wait for a heartbeat without a response."""
 BURST_MIN: Final = 3
 """The margin for detecting a burst of heartbeats: a burst is at least twice the usual count plus this number."""
 SESSION_S: Final = 9.0
@@ -147,13 +146,15 @@ async def regular(broker: Broker) -> None:
         latest = broker.requests.sent("BrokerHeartbeat")[-1]
         for _ in range(count):
             begun_s = trio.current_time()
-            latest = await broker.next("BrokerHeartbeat", latest, within_s=min(SESSION_S, broker.settings.timeout_s))
+            with broker.depending_on(HEARTBEAT_INTERVAL.key):
+                latest = await broker.next("BrokerHeartbeat", latest, within_s=within_s)
             pause_s = trio.current_time() - begun_s
-            with recommended():
+            with recommended(), broker.depending_on(HEARTBEAT_INTERVAL.key):
                 wanted = f"BrokerHeartbeat within {INTERVAL_S_MAX:g} s"
                 require(pause_s <= INTERVAL_S_MAX, "broker", wanted, f"one after {pause_s:.1f} s")
             expect(latest.message, broker_epoch=broker.epoch, want_fence=False)
 
+    within_s = min(SESSION_S, broker.settings.timeout_s)
     await broker.serving()
     await expect_heartbeats(HEARTBEATS // 2)
     await Topic.create(broker)
@@ -233,7 +234,7 @@ async def fenced(broker: Broker) -> None:
     "heartbeats or register again.",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
     mutant=gives_up("BrokerHeartbeat", "STALE_BROKER_EPOCH"),
-    symptom="request 3",
+    symptom="BrokerHeartbeat request 2 of 3",
 )
 async def stale_epoch(broker: Broker) -> None:
     await broker.serving()
@@ -261,16 +262,20 @@ async def stale_epoch(broker: Broker) -> None:
     symptom="expected BrokerHeartbeat",
 )
 async def no_response(broker: Broker) -> None:
-    await broker.restart(controller_socket_timeout_ms=REQUEST_TIMEOUT_MS)
+    async def expect_retries(times: int) -> None:
+        with broker.depending_on(CONTROLLER_TIMEOUT.key):
+            await broker.retried("BrokerHeartbeat", times, drop=True)
+
+    await broker.restart(**{CONTROLLER_TIMEOUT.key: CONTROLLER_TIMEOUT.kraft})
     await broker.registered_but_fenced()
-    await broker.retried("BrokerHeartbeat", drop=True)
+    await expect_retries(1)
     await broker.serving()
-    await broker.retried("BrokerHeartbeat", 2, drop=True)
+    await expect_retries(2)
     async with broker.if_possible():
         await broker.stop()
         await broker.next("BrokerHeartbeat", want_shut_down=True)
     if broker.stage is BrokerStage.STOPPING:
-        await broker.retried("BrokerHeartbeat", drop=True)
+        await expect_retries(1)
 
 
 @GROUP.case(

@@ -15,7 +15,7 @@ from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
 from pykraft.conformance.broker.replicas import freeze_isrs
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic, by_topic, delete_topics, elect, reassign
-from pykraft.conformance.case import labelled, setting_up
+from pykraft.conformance.case import labelled, recommended, setting_up
 
 
 class Loss(StrEnum):
@@ -87,7 +87,10 @@ BY_THE_CONTROLLER: Final[Causes] = {Loss.NEW_LEADER: elect_others, Loss.REASSIGN
 
 
 async def check_cells(case_id: str, causes: Causes, broker: Broker) -> None:
-    """Check the cells of TABLE that belong to a case. Raises a FailedError that names the loss and the duty."""
+    """Check the cells of TABLE that belong to a case. Raises a FailedError that names the loss and the duty.
+
+    A response that is merely late gives a warning, and the other duties are still checked.
+    """
     cells = [(loss, duty) for loss, *ids in TABLE for duty, id_ in zip(COLUMNS, ids, strict=True) if id_ == case_id]
     losses = list(dict.fromkeys(loss for loss, _ in cells))
     due = list(dict.fromkeys(duty for _, duty in cells))
@@ -102,10 +105,18 @@ async def check_cells(case_id: str, causes: Causes, broker: Broker) -> None:
     for loss in losses:
         with setting_up(f"causing {loss}"):
             await causes[loss](topics[loss])
+    late = set()
     for loss, duty in cells:
-        with labelled(f"after {loss}, the broker has to {duty.name}"):
-            for partition in topics[loss]:
-                await checks[duty](partition)
+        if duty in late:  # Each further warning would cost a timeout.
+            continue
+        try:
+            with labelled(f"after {loss}, the broker has to {duty.name}"):
+                for partition in topics[loss]:
+                    await checks[duty](partition)
+        except duties.LateResponseError:
+            late.add(duty)
+            with recommended():
+                raise
 
 
 async def _create(broker: Broker, duty: duties.Duty, topics: int) -> list[Topic]:

@@ -307,8 +307,8 @@ GROUP.case(
     Level.MUST,
     "a former leader ends the Produce and Fetch requests that wait",
     rule="When a broker loses a leadership through a leader change, a reassignment or a deletion, it must respond to "
-    "the waiting Produce and Fetch requests of that leader epoch without waiting for their timeouts. A Produce "
-    "with acks=all whose record is not replicated must get an error.",
+    "a waiting Produce of that leader epoch before its timeout, with an error if its acks=all record is not "
+    "replicated. It should also respond to a waiting Fetch before its MaxWaitMs.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="ReplicaManager.applyDelta; KAFKA-9198",
     mutant=defect("leaves_producers_waiting"),

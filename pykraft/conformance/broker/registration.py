@@ -8,8 +8,9 @@ import trio
 
 from pykraft.conformance.broker.directories import stored_directory_id
 from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.needed_settings import SHORT_REGISTRATION_TIMEOUT
 from pykraft.conformance.broker.redirects import registration_at_next_leader
-from pykraft.conformance.broker.target import RETRIES, Broker
+from pykraft.conformance.broker.target import RESPONSE_TIMEOUT_S, RETRIES, Broker
 from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.journal.request import Request
@@ -216,10 +217,11 @@ async def long_epoch(broker: Broker) -> None:
 async def never_registered(broker: Broker) -> None:
     if not broker.settings.process.sees_end:
         raise SkippedError("the exit of the broker cannot be observed with --attach")
-    timeout_s = broker.settings.timeout_s
-    await broker.restart(initial_broker_registration_timeout_ms=int(timeout_s * 300))
+    key, timeout_s = SHORT_REGISTRATION_TIMEOUT.key, broker.settings.timeout_s
+    await broker.restart(**{key: round((SHORT_REGISTRATION_TIMEOUT.kraft or 0) * timeout_s / RESPONSE_TIMEOUT_S)})
     broker.on("BrokerRegistration", error="INCONSISTENT_CLUSTER_ID", times=None)
-    await broker.exits(timeout_s)
+    with broker.depending_on(key):
+        await broker.exits(timeout_s)
 
 
 @GROUP.case(
@@ -248,7 +250,7 @@ async def incarnations(broker: Broker) -> None:
     "session of its previous incarnation has expired.",
     source="BrokerLifecycleManager.BrokerRegistrationResponseEvent; KIP-631",
     mutant=gives_up("BrokerRegistration", "DUPLICATE_BROKER_REGISTRATION"),
-    symptom="request 3",
+    symptom="BrokerRegistration request 2 of 3",
 )
 async def duplicate(broker: Broker) -> None:
     await broker.registering()

@@ -13,9 +13,10 @@ import trio
 from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
 from pykraft.conformance.broker.feed import RESPONSE_DELAY_S
 from pykraft.conformance.broker.mutants import assumes, gives_up, misreads
+from pykraft.conformance.broker.needed_settings import LAG_LIMIT
 from pykraft.conformance.broker.target import RETRIES, Broker, BrokerStage
 from pykraft.conformance.broker.topic import ALL, PRODUCE_VERSIONS, Topic, elect, produced, served, split
-from pykraft.conformance.case import Group, Level, expect, if_possible, on, require
+from pykraft.conformance.case import FailedError, Group, Level, expect, if_possible, on, require
 from pykraft.conformance.wire import WireConnection
 from pykraft.image.model import TopicPartition
 from pykraft.journal.request import Request
@@ -218,7 +219,9 @@ async def leaves(broker: Broker) -> None:
     latest = await lagging(partitions)
     async with _waiting_producers(partitions) as responses:
         for partition in partitions:
-            _expect_isr(await proposal(partition, latest), {*(await partition.state()).replicas} - {PEER_ID})
+            with broker.depending_on(LAG_LIMIT.key):
+                entry = await proposal(partition, latest)
+            _expect_isr(entry, {*(await partition.state()).replicas} - {PEER_ID})
         await in_sync(partitions, without=[PEER_ID])
         await broker.until(lambda: len(responses) == len(partitions) or None, "responses to the waiting producers")
     for response in responses:
@@ -239,8 +242,9 @@ async def leaves(broker: Broker) -> None:
         expect(await partitions[0].partition(), isr_nodes=[broker.id])
 
     await partitions[0].accepts()
-    await broker.eventually(fetch_in_vain)
-    await in_sync(partitions[1:], without=[PEER_ID, SECOND_PEER_ID])
+    with broker.depending_on(LAG_LIMIT.key):
+        await broker.eventually(fetch_in_vain)
+        await in_sync(partitions[1:], without=[PEER_ID, SECOND_PEER_ID])
     for partition in partitions[1:]:
         await partition.accepts(acks=ALL)
 
@@ -261,7 +265,8 @@ async def shrink_in_flight(broker: Broker) -> None:
     held = broker.on("AlterPartition", hold=True, close=True, times=None)
     latest = await lagging(partitions)
     async with _not_acknowledged(partitions):
-        await broker.next("AlterPartition", latest)
+        with broker.depending_on(LAG_LIMIT.key):
+            await broker.next("AlterPartition", latest)
         rule = await _stays_undecided(partitions, held, ErrorCode.OPERATION_NOT_ATTEMPTED)
     await _acknowledged_after(rule, partitions)
 
@@ -387,10 +392,11 @@ async def not_controller(broker: Broker) -> None:
     broker.on("AlterPartition", error="NOT_CONTROLLER")
     broker.on("AlterPartition", respond=partial(response_to, error=ErrorCode.NOT_CONTROLLER))
     latest = await lagging(partitions)
-    async with broker.if_possible():
+    async with broker.if_possible(f"a shrinking ISR, which needs a short {LAG_LIMIT.key}"):
         await broker.next("AlterPartition", latest)
     if broker.stage is BrokerStage.SERVING:
-        await in_sync(partitions, without=[PEER_ID])
+        with broker.depending_on(LAG_LIMIT.key):
+            await in_sync(partitions, without=[PEER_ID])
 
 
 @GROUP.case(
@@ -462,10 +468,11 @@ async def together(broker: Broker) -> None:
     partitions = [*await followed(broker), *await followed(broker)]
     held = broker.on("AlterPartition", hold=True)
     latest = await lagging(partitions)
-    await broker.next("AlterPartition", latest)
-    await trio.sleep(2 * broker.settings.quiet_s)  # Every partition notices the lag.
-    held.release()
-    await in_sync(partitions, without=[PEER_ID])
+    with broker.depending_on(LAG_LIMIT.key):
+        await broker.next("AlterPartition", latest)
+        await trio.sleep(2 * broker.settings.quiet_s)  # Every partition notices the lag.
+        held.release()
+        await in_sync(partitions, without=[PEER_ID])
     named = [len(each.message.topics) for each in broker.requests.sent("AlterPartition", latest)]
     require(len(named) <= 2, "AlterPartition requests", "two requests at most", f"{len(named)}, with {named} topics")
 
@@ -486,10 +493,12 @@ async def fenced(broker: Broker) -> None:
     peer = await broker.cluster.peer()
     await broker.cluster.fence_peer()
     await topic.shown(isr_nodes=[broker.id])
-    latest = broker.requests.latest
+    latest, fenced_in = broker.requests.latest, (await topic.state()).partition_epoch
     offset = await topic.accepts()
     log = peer.replicas.partitions[TopicPartition(topic.id, 0)].log
     await broker.until(lambda: True if log.end_offset > offset else None, "replication to the fenced broker")
     await trio.sleep(broker.settings.quiet_s)
-    requested = list(map(isr_of, proposals(topic, latest)))
-    require(not requested, "AlterPartition requests", "no AlterPartition", f"requests for the ISRs {requested}")
+    # On a slow machine, a change that the leader proposed before the fencing can arrive this late.
+    current = (entry for entry in proposals(topic, latest) if entry.partition_epoch >= fenced_in)
+    if (first := next(current, None)) is not None:
+        raise FailedError("no AlterPartition", f"a request for the ISR {isr_of(first)}", "AlterPartition requests")

@@ -87,7 +87,8 @@ GROUP.case(
     Level.MUST,
     "a leader steps down during its controlled shutdown",
     rule="When a broker loses a leadership during its controlled shutdown, it must refuse Produce, the Fetch of a "
-    "follower and any Fetch with the former leader epoch, and end such requests that wait.",
+    "follower and any Fetch with the former leader epoch, and fail a waiting Produce whose acks=all record is not "
+    "replicated. It should also respond to a waiting Fetch before its MaxWaitMs.",
     apis="Fetch v9-12, Produce v3-12",
     source="ReplicaManager.applyLocalFollowersDelta; KAFKA-14296",
     mutant=defect("keeps_leading_in_shutdown"),

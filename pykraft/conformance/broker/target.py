@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from enum import IntEnum
@@ -19,6 +19,7 @@ from pykraft.common.polling import async_poll
 from pykraft.conformance import report
 from pykraft.conformance.broker.client import BrokerClient
 from pykraft.conformance.broker.cluster import BrokerCluster
+from pykraft.conformance.broker.needed_settings import REGISTRATION_TIMEOUT, for_every_start
 from pykraft.conformance.broker.process import BrokerProcess
 from pykraft.conformance.broker.requests import BrokerRequests
 from pykraft.conformance.broker.topic_defaults import needed_overrides
@@ -49,14 +50,6 @@ RETRIES: Final = 6
 SASL_LISTENER: Final = "SASL"
 FAILED_STARTS_MAX: Final = 3
 POLL_INTERVAL_S: Final = 0.01
-PROPERTIES: Final = {
-    "broker_heartbeat_interval_ms": 200,  # Cases wait for heartbeats.
-    "initial_broker_registration_timeout_ms": 600_000,  # Cases hold back the registration.
-    "replica_lag_time_max_ms": 1500,  # Cases wait for the ISR to shrink.
-    "replica_fetch_wait_max_ms": 50,  # Cases wait for the broker to follow a new leader.
-    "replica_fetch_backoff_ms": 50,
-    "log_cleaner_dedupe_buffer_size": 2**21,  # Kafka allocates it at each start, by default 128 MiB.
-}
 
 T = TypeVar("T")
 
@@ -130,6 +123,8 @@ class Broker:
         self.requests = BrokerRequests(controller.journal, self.id)
         self._exits = AsyncExitStack()
         self.cluster = BrokerCluster(controller, release, nursery, self._exits)
+        self._properties: Mapping[str, str] = {}
+        """The properties file of the current incarnation."""
         self._directories = 0
         self._failed_starts = 0
         self._exit: str | None = None
@@ -145,6 +140,7 @@ class Broker:
     def _begin_case(self) -> None:
         self.topic_ids: set[Uuid] = set()
         """The topics to delete when the case ends."""
+        self._rule_apis: dict[AsyncRule, str] = {}
         self._traffic = BrokerTraffic(self.controller.journal)
         self._peer_numbers = {id_: journal.last_number for id_, journal in self.cluster.peer_journals.items()}
         self.client = BrokerClient(self._listener, self._traffic, self.settings.timeout_s, self._exits)
@@ -265,8 +261,8 @@ class Broker:
         self.requests.begin_incarnation()
         self.client.reconnect()
         self._hold_with("BrokerRegistration", times=None, hold=True, close=True)
-        overrides: dict[str, Any] = {**PROPERTIES, **properties}
-        written = await self.controller.broker_properties(self.id, mode=self.MODE, **overrides)
+        overrides: dict[str, Any] = {**for_every_start(is_kraft=self.MODE == "kraft"), **properties}
+        written = self._properties = await self.controller.broker_properties(self.id, mode=self.MODE, **overrides)
         self.log_dirs = [Path(each) for each in written["log.dirs"].split(",")]
         path = self.settings.directory / "server.properties"
         path.write_text(str(written))
@@ -319,16 +315,16 @@ class Broker:
         await self.exits(self.settings.timeout_s)
 
     @asynccontextmanager
-    async def if_possible(self) -> AsyncIterator[None]:
+    async def if_possible(self, part: str = "a part of the set-up") -> AsyncIterator[None]:
         """Run the block as an optional set-up step: if it fails, kill the broker and let the case continue.
 
-        Other cases test the step itself.
+        Other cases test the step itself. `part` names the step in the note of the report.
         """
         failed_starts = self._failed_starts
         try:
             yield
         except FailedError as failure:
-            omit("a part of the set-up", failure)
+            omit(part, failure)
             await self.kill()
             self._failed_starts = failed_starts
 
@@ -386,7 +382,9 @@ class Broker:
                 finally:
                     self.requests.past_topics |= self.topic_ids
                     await self.cluster.delete_topics(self.topic_ids)
-        except Exception:
+        except Exception as error:
+            if isinstance(error, FailedError) and self._may_have_given_up():
+                error.circumstances = error.circumstances or self._advice(REGISTRATION_TIMEOUT.key)
             await self.kill()
             raise
         finally:
@@ -402,7 +400,28 @@ class Broker:
     def _note_exit(self) -> None:
         should_run = self.stage not in (BrokerStage.STOPPED, BrokerStage.STOPPING) and not self._is_exit_known
         if should_run and (ended := self.settings.process.ended) is not None:
-            self._exit, self._is_exit_known = ended, True
+            advice = f"\n{self._advice(REGISTRATION_TIMEOUT.key)}" if self._may_have_given_up() else ""
+            self._exit, self._is_exit_known = ended + advice, True
+
+    def _may_have_given_up(self) -> bool:
+        """Return whether the broker has exited by itself while the suite held back its registration."""
+        is_held = self.stage is BrokerStage.REGISTERING and bool(self.requests.sent("BrokerRegistration"))
+        return is_held and self.settings.process.ended is not None
+
+    @contextmanager
+    def depending_on(self, key: str) -> Iterator[None]:
+        """Name a setting of the properties file in a failure of the block, which another value could have caused.
+
+        The rows of the failure stay as they are, because they are compared with those of known failures.
+        """
+        try:
+            yield
+        except FailedError as failure:
+            failure.circumstances = failure.circumstances or self._advice(key)
+            raise
+
+    def _advice(self, key: str) -> str:
+        return f"check that the broker runs with {key}={self._properties[key]}, on which this case depends"
 
     def require_apis(self, case: Case[Any]) -> None:
         """Raises MissingApiError when the client listener is known to lack an API of the case."""
@@ -445,6 +464,7 @@ class Broker:
     def on(self, api: str, **options: Any) -> AsyncRule:
         """Add a fault rule for the broker's requests until the case ends: see `pykraft.testing.Controller.on`."""
         rule = self.controller.on(api, **self.requests.filter(api), **options, optional=True)
+        self._rule_apis[rule] = api
         self._exits.callback(rule.remove)
         self._renew_hold()
         return rule
@@ -498,9 +518,9 @@ class Broker:
             request = next((request for request in newest if request.sent is sent), None)
             return request if request is not None and request.duration_s else None
 
-        expected = f"request {times} that matches {rule.sync.description}"
-        found = []
+        api, found = self._rule_apis[rule], []
         for number in range(1, times + 1):
+            expected = api if times == 1 else f"{api} request {number} of {times}"
             await self.until(partial(arrived, number), expected)
             found.append(await self.until(partial(done, number), expected, delay_s + self.settings.timeout_s))
         return found[-1]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 from uuid import uuid4
 
 from msgspec.structs import replace
@@ -153,7 +153,8 @@ async def _expect_brokers(broker: ZkBroker, live: Sequence[UpdateMetadataBroker]
         require(shown == wanted, "MetadataResponse.brokers", wanted, shown)
 
 
-def _keeps_the_peer(request: Request) -> None:
+def keeps_the_peer(request: Request) -> None:
+    """Change an UpdateMetadata as a broker would read it that never notices that the peer broker is offline."""
     live = request.message.live_brokers
     if live and all(each.id != PEER_ID for each in live):
         live.append(replace(live[0], id=PEER_ID))
@@ -171,7 +172,7 @@ def _ignores_deletions(request: Request) -> None:
     rule="A ZooKeeper-mode broker's Metadata responses must list exactly the LiveBrokers of the latest UpdateMetadata.",
     apis="Metadata v10+, UpdateMetadata",
     source="ZkMetadataCache.updateMetadata",
-    mutant=on("UpdateMetadata", change_request=_keeps_the_peer),
+    mutant=on("UpdateMetadata", change_request=keeps_the_peer),
     symptom="got [101, 102]",
 )
 async def live_brokers(broker: ZkBroker) -> None:
@@ -211,6 +212,25 @@ async def deleted(broker: ZkBroker) -> None:
     expect(await broker.command(update_metadata(roles, broker.live_brokers)), error_code=ErrorCode.NONE)
     await metadata.expect_deleted(partitions)
     await kept.partition()
+
+
+def _blames_the_listener(_: Request, response: Any) -> None:
+    for partition in (each for topic in response.topics for each in topic.partitions):
+        if partition.error_code == ErrorCode.LEADER_NOT_AVAILABLE:
+            partition.error_code = ErrorCode.LISTENER_NOT_FOUND
+
+
+GROUP.case(
+    "Z-UMR-09",
+    Level.MUST,
+    "Metadata has LEADER_NOT_AVAILABLE for a leaderless partition only",
+    rule="A ZooKeeper-mode broker's Metadata responses must have leader -1 and LEADER_NOT_AVAILABLE for a partition "
+    "without a leader, and no error for the other partitions.",
+    apis="Metadata v10+",
+    source="ZkMetadataCache.getPartitionMetadata; KAFKA-10312",
+    mutant=on("Metadata", change=_blames_the_listener),
+    symptom="expected 5 LEADER_NOT_AVAILABLE",
+)(metadata.no_leader)
 
 
 @GROUP.case(

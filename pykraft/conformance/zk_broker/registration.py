@@ -53,9 +53,10 @@ async def registration(broker: ZkBroker) -> None:
     for request in await registrations(broker):
         expect(request, cluster_id=broker.controller.cluster_id, is_migrating_zk_broker=True)
         ranges = metadata_version_ranges(request)
-        require(
-            ranges == [(level, level)], "BrokerRegistrationRequest.features", f"{FEATURE_NAME} {level} only", ranges
-        )
+        with broker.depending_on("inter.broker.protocol.version"):
+            require(
+                ranges == [(level, level)], "BrokerRegistrationRequest.features", f"{FEATURE_NAME} {level} only", ranges
+            )
 
 
 @GROUP.case(

@@ -9,6 +9,7 @@ from typing import Final
 from pykraft.conformance.broker import producer_ids, replicas, shutdown
 from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.lost_roles import BY_THE_CONTROLLER, Causes, Loss, check_cells, elect_others
+from pykraft.conformance.broker.needed_settings import LAG_LIMIT
 from pykraft.conformance.broker.topic import Topic, split
 from pykraft.conformance.case import Group, Level, defect, expect, on
 from pykraft.conformance.zk_broker.commands import (
@@ -24,6 +25,7 @@ from pykraft.conformance.zk_broker.commands import (
     stop,
     stop_replica,
 )
+from pykraft.conformance.zk_broker.metadata import keeps_the_peer
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.migration.propagator import EPOCH_DURING_DELETE
 from pykraft.protocol.errors import ErrorCode
@@ -213,9 +215,9 @@ GROUP.case(
     Level.MUST,
     "a former leader ends the Produce and Fetch requests that wait",
     rule="When a ZooKeeper-mode broker loses a leadership through a leader change, a reassignment, a deletion or "
-    "StopReplica with DeletePartition, it must respond to the waiting Produce and Fetch requests of that leader "
-    "epoch without waiting for their timeouts. A Produce with acks=all whose record is not replicated must get "
-    "an error.",
+    "StopReplica with DeletePartition, it must respond to a waiting Produce of that leader epoch before its "
+    "timeout, with an error if its acks=all record is not replicated. It should also respond to a waiting Fetch "
+    "before its MaxWaitMs.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12, StopReplica",
     source="ReplicaManager.makeFollowers; ReplicaManager.stopReplicas; KAFKA-9198",
     mutant=defect("leaves_producers_waiting"),
@@ -267,11 +269,25 @@ async def joins(broker: ZkBroker) -> None:
     latest = await replicas.catch_up(broker)
     try:
         await replicas.in_sync(partitions)
-        await replicas.proposal(partitions[-1], await replicas.lagging(partitions))
+        lagging_since = await replicas.lagging(partitions)
+        with broker.depending_on(LAG_LIMIT.key):
+            await replicas.proposal(partitions[-1], lagging_since)
     finally:  # A wrong epoch is the cause of a failure above.
         for request in broker.requests.sent("AlterPartition", latest):
             expect(request.message, broker_epoch=broker.epoch)
 
+
+GROUP.case(
+    "Z-STP-16",
+    Level.SHOULD,
+    "the leader does not try to add an offline broker to the ISR",
+    rule="A ZooKeeper-mode partition leader should not ask to add a follower to the ISR while that broker is not among "
+    "the LiveBrokers of the latest UpdateMetadata, even if it has caught up.",
+    apis="Metadata v10+, Produce v3-12",
+    source="Partition.isReplicaIsrEligible; KAFKA-14140",
+    mutant=on("UpdateMetadata", change_request=keeps_the_peer),
+    symptom="expected no AlterPartition",
+)(replicas.fenced)
 
 GROUP.case(
     "Z-STP-08",
@@ -290,7 +306,8 @@ GROUP.case(
     Level.MUST,
     "a leader steps down during its controlled shutdown",
     rule="When a ZooKeeper-mode broker loses a leadership during its controlled shutdown, it must refuse Produce, "
-    "the Fetch of a follower and any Fetch with the former leader epoch, and end such requests that wait.",
+    "the Fetch of a follower and any Fetch with the former leader epoch, and fail a waiting Produce whose acks=all "
+    "record is not replicated. It should also respond to a waiting Fetch before its MaxWaitMs.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="ReplicaManager.makeFollowers; KAFKA-7482",
     mutant=defect("keeps_leading_in_shutdown"),

@@ -31,11 +31,6 @@ from pykraft.zookeeper.port import ANY_VERSION, Delete, ZooKeeperPort
 from pykraft.zookeeper.znodes import encode_config
 
 COMMANDS: Final = (ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA)
-PROPERTIES: Final = {"replica_lag_time_max_ms": 400, "broker_heartbeat_interval_ms": 100}
-"""Broker configs that shorten the replica lag limit and the heartbeat interval.
-
-They can be lower than for a KRaft broker, because no ZooKeeper-mode case needs a stable ISR.
-"""
 
 
 class ZkBroker(Broker):
@@ -94,8 +89,7 @@ class ZkBroker(Broker):
 
     async def start(self, **properties: object) -> None:
         """Start a new broker process with `configured_level` as its inter.broker.protocol.version."""
-        own = {"inter_broker_protocol_version": self.configured_level.text, **PROPERTIES}
-        await super().start(**own | properties)
+        await super().start(inter_broker_protocol_version=self.configured_level.text, **properties)
 
     async def registered(self) -> None:
         """Let the broker register and be unfenced, without starting the migration yet. Raises FailedError."""
