@@ -558,6 +558,11 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         from pykraft.testing.unused_marks import notes_on
 
         vars(report)[_UNUSED_MARKS] = list(notes_on(item, item.stash.get(_READ_MARKS, ()), MARKS, _FIXTURES))
+    elif report.when == "setup" and report.skipped and (read := item.stash.get(_READ_MARKS, None)):
+        from pykraft.testing.unused_marks import notes_on_skipped
+
+        if notes := list(notes_on_skipped(item, read)):
+            vars(report)[_UNUSED_MARKS] = notes
     if blocks := sys.modules.get("pykraft.testing.blocks"):
         if report.when == "call" and report.passed and blocks.unentered:
             vars(report).setdefault(_UNUSED_MARKS, []).extend(blocks.unentered.values())

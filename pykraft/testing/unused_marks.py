@@ -7,11 +7,25 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Collection, Iterable, Iterator
+from functools import cache
 from typing import Final
 
 import pytest
 
+from pykraft.common.spelling import nearest, unit_note
+
 _OF_REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster", "kafka_migration")
+_PREFIXES: Final = (
+    "authorizer.zookeeper.",
+    "config.providers.",
+    "kafka.csv.metrics.",
+    "metrics.context.",
+    "metrics.jmx.",
+    "remote.log.metadata.",
+    "rlmm.config.",
+    "rsm.config.",
+)
+"""The beginnings of the settings that Kafka's own classes read, although KafkaConfig does not define them."""
 
 
 def notes_on(
@@ -32,23 +46,56 @@ def notes_on(
             yield f"{subject} has no effect: {_remedy(mark.name, [name for name in fixtures if name in used], marks)}"
         elif mark is not item.get_closest_marker(mark.name):
             yield f"a second {subject} has no effect: give all options in one mark"
-        elif mark.name in _OF_REAL_BROKERS:
-            yield from _notes_on_words(mark, subject)
+        else:
+            yield from notes_on_keywords(mark)
 
 
-def _notes_on_words(mark: pytest.Mark, subject: str) -> Iterator[str]:
-    """Yield a note for each single-word keyword argument of a mark that is neither an option nor a Kafka setting.
+def notes_on_skipped(item: pytest.Item, read: Collection[str]) -> Iterator[str]:
+    """Yield the notes on the keywords of the marks in `read`, for a test that was skipped during its set-up.
 
-    Keywords with underscores are not checked, since they may be settings of a real broker's plugins.
+    A misspelt `simulated=True` gets a test skipped on a machine without Java.
     """
-    from pykraft.controller.known_keys import KNOWN
+    for mark in item.own_markers:
+        if mark.name in read:
+            yield from notes_on_keywords(mark)
+
+
+def notes_on_keywords(mark: pytest.Mark) -> Iterator[str]:
+    """Yield a note for each keyword in a mark for real brokers that is neither an option nor one of Kafka's settings.
+
+    Such a keyword becomes a broker setting, which Kafka ignores. That is no error, since a plugin may read the setting.
+    """
+    if mark.name not in _OF_REAL_BROKERS:
+        return
     from pykraft.testing import kafka_cluster, kafka_migration
 
     start = kafka_migration if mark.name == "kafka_migration" else kafka_cluster
     options = [name for name in inspect.signature(start).parameters if name not in ("folder", "overrides")]
     for word in mark.kwargs:
-        if word.isalpha() and word not in (*options, "folder", "fresh") and word not in KNOWN:
-            yield f"{word}= in {subject} has no effect: the options are {', '.join(options)} and Kafka's settings"
+        if word not in (*options, "folder", "fresh") and not _is_kafka_setting(word.replace("_", ".")):
+            settings = (each.replace(".", "_") for each in sorted(_kafka_settings()))
+            meant = nearest(word, options) or nearest(word, settings, completes=False)
+            hint = f"did you mean {meant}{unit_note(word, meant)}? The" if meant else "the"
+            yield (
+                f"{word}= in @pytest.mark.{mark.name} has no effect, unless a plugin of the brokers reads it:"
+                f" {hint} options are {', '.join(options)} and Kafka's settings"
+            )
+
+
+def _is_kafka_setting(key: str) -> bool:
+    """Return whether the broker of any supported release reads a key, which may have a listener's prefix."""
+    from pykraft.controller.configs.broker_definitions import broker_config_synonyms
+
+    return key.startswith(_PREFIXES) or not _kafka_settings().isdisjoint(broker_config_synonyms(key))
+
+
+@cache
+def _kafka_settings() -> frozenset[str]:
+    from pykraft.controller.configs.release_definitions import broker_definitions
+    from pykraft.controller.known_keys import KNOWN
+    from pykraft.controller.releases import RELEASES
+
+    return KNOWN.union(*map(broker_definitions, RELEASES))
 
 
 def _remedy(name: str, used: list[str], marks: Collection[str]) -> str:
