@@ -12,6 +12,7 @@ from typing import Final
 from pykraft.common.spelling import nearest, unit_note
 
 _ELSEWHERE: Final = {
+    ("pykraft", "replay"): "`pykraft log serve` replays a log to brokers",
     ("pykraft log", "replay"): "`pykraft log serve` replays a log to brokers",
     ("pykraft conformance broker", "--bootstrap-server"): (
         "this suite starts its broker itself, and `pykraft conformance endpoint` tests a running one"

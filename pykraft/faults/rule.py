@@ -6,6 +6,7 @@ Rules for requests, for ZooKeeper operations and for disk operations share these
 from __future__ import annotations
 
 import logging
+import math
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -47,6 +48,8 @@ class Frequency:
     probability: float | None = None
 
     def __post_init__(self) -> None:
+        if self.times == math.inf:  # Only Python gets here: files, HTTP and the command line turn inf into None.
+            raise FaultError("times=inf: in Python, give times=None for a rule without a limit")
         for name in ("times", "nth", "every"):
             if (value := getattr(self, name)) is not None:
                 check_count(value, name)

@@ -45,6 +45,7 @@ def error_of(tmp_path, monkeypatch, capsys):
         ("migration run --plan x", "give PLAN.toml without an option"),
         ("cluster --port 0 --topic a,b", "repeat the option for each value: --topic a --topic b"),
         ("help conformance", "run `pykraft conformance --help`"),
+        ("replay x", "`pykraft log serve`"),
         ("migration help", "run `pykraft migration --help`"),
         ("cluster -brokers 3", "did you mean --brokers?"),
         ("log history x --since 10m", "did you mean --from?"),

@@ -214,6 +214,7 @@ def test_the_corrupt_option_alters_one_byte_in_the_chosen_field_of_a_fetched_bat
         ("Fetch", {"drop": True, "close": True}, "drop and close exclude each other"),
         ("Fetch", {"change": 6}, "give a function"),
         ("Fetch", {"drop": True, "times": 0}, "times=0: give a whole number of at least 1"),
+        ("Fetch", {"drop": True, "times": float("inf")}, "times=inf: .*times=None"),
         ("Fetch", {"drop": True, "probability": 2}, "above 0, at most 1"),
     ],
 )

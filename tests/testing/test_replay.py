@@ -11,6 +11,7 @@ from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
 from pykraft.log.batch import ControlRecordType
 from pykraft.log.errors import LogError
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.protocol.messages.voters_record import VotersRecord
 from pykraft.server.replay.cursor import Cursor
@@ -63,8 +64,9 @@ def test_advance_stops_at_a_given_offset_time_or_kind_of_change(kraft_replay):
     assert r.advance({"broker": 16})[-1].kind == "broker-registered"
     assert r.advance(lambda change: "unclean" in change.text)[-1].offset == r.offset == 237
     for wrong in ({"until": 100}, {"until": 999}, {"topic": "ordres"}, {"kind": "none"}, {"until": "soon"}):
-        with pytest.raises(LogError):
+        with pytest.raises(LogError) as refused:
             r.advance(**wrong)
+        assert not isinstance(refused.value, NotALogError), wrong
     for wrong in ({"topics": "orders"}, {"until": 300, "topic": "orders"}, {"until": 2.5}, {"wait_for": "1"}):
         with pytest.raises(FaultError):
             r.advance(**wrong)

@@ -13,7 +13,7 @@ from pykraft.log.batch import Batch, read_header
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, RUN_BATCHES_MAX, run_length
 from pykraft.log_tools.changes import Change
 from pykraft.log_tools.completeness import note_early_records
-from pykraft.log_tools.errors import NotALogError, PointError
+from pykraft.log_tools.errors import PointError
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Replay, StoredLog
@@ -152,7 +152,7 @@ class Cursor:
     def find(self, selection: Selection, matches: Callable[[Change], object]) -> int:
         """Return the offset of the next metadata change in `selection` for which `matches` is true.
 
-        Raises SubjectError if `selection` names a topic or other entity that is not in the log, and NotALogError if no
+        Raises SubjectError if `selection` names a topic or other entity that is not in the log, and PointError if no
         change matches.
         """
         kinds: dict[str, None] = {}
@@ -163,7 +163,7 @@ class Cursor:
                 return change.offset
             kinds[change.kind] = None
         others = f"; the changes of this subject have the kinds {', '.join(kinds)}" if kinds else ""
-        raise NotALogError(f"no such change follows offset {self.offset}, so nothing was released{others}")
+        raise PointError(f"no such change follows offset {self.offset}, so nothing was released{others}")
 
     def _history(self, selection: Selection) -> Iterator[Change]:
         if self._next is None:

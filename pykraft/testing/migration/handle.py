@@ -291,8 +291,14 @@ class KafkaMigration(Explained):
         """Return the changes in the metadata log that ZooKeeper lacks, as `pykraft zk diff` names them.
 
         Dual writes are asynchronous, so a difference counts once it has lasted for `timeout_s`. Raises ControllerError
-        before the metadata is copied, or if no controller becomes active.
+        before the metadata is copied, after a rollback, or if no controller becomes active.
         """
+        has_controller = any(map(self._controllers.runs, self._controllers))
+        if not has_controller and all(broker.mode == "zookeeper" for broker in self.brokers):
+            raise ControllerError(
+                "there is nothing to compare before a migration or after its rollback: the brokers are in ZooKeeper"
+                " mode, and no controller runs"
+            )
         self.controller.read(lambda _: None)  # This waits for an election.
         return [f"{each.type.value} {each.subject}" for each in self._stages.missing(timeout_s)]
 

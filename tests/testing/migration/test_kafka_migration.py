@@ -51,6 +51,8 @@ def test_a_cluster_rolls_back_and_then_migrates_fully_with_one_handle(release, c
         m.rollback()
         assert (c.is_running, modes(m)) == (False, ["zookeeper"] * 2)
         assert m.zookeeper.get_children(paths.BROKER_TOPICS) == ["orders", "payments"]
+        with pytest.raises(ControllerError, match="nothing to compare"):
+            m.zk_diff()
 
         since = c.mark()
         m.advance("finalized")
