@@ -20,6 +20,7 @@ VERSION_TIMEOUT_S: Final = 60.0
 
 _JDK: Final = f"JDK {JDK_VERSION}"
 _MAVEN: Final = "Maven"
+_HOMEBREW_JDK: Final = f"$(brew --prefix openjdk@{JDK_VERSION})/libexec/openjdk.jdk/Contents/Home"
 _VERSION: Final = re.compile(r'(?:version "|^javac |^JAVA_VERSION=")(?:1\.)?(\d+)', re.MULTILINE)
 
 
@@ -43,7 +44,9 @@ def require(needed: Mapping[str, int], without_maven: str = "") -> list[str]:
     problems = [*([f"not found on the PATH: {', '.join(missing)}"] if missing else []), *unfit.values()]
     products = list(dict.fromkeys(_MAVEN if name == "mvn" else _JDK for name in needed if name in (*missing, *unfit)))
     advice = [f"Install {' and '.join(products)}, for example: {_install_command(products)}"]
-    if unfit:
+    if _JDK in products and sys.platform == "darwin":
+        advice.append(f'Homebrew leaves that JDK off the PATH, so then run: export JAVA_HOME="{_HOMEBREW_JDK}"')
+    elif unfit:
         advice.append("JAVA_HOME selects among several JDKs")
     if _MAVEN in products and without_maven:
         advice.append(without_maven)

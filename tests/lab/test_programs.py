@@ -61,7 +61,7 @@ def test_the_java_version_is_read_from_the_jdks_release_file(tmp_path):
 def test_the_java_of_macos_without_a_jdk_counts_as_missing(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "platform", "darwin")
     install(tmp_path, "java", "Unable to locate a Java Runtime.", code=1)
-    with pytest.raises(LabError, match=r"java -version` fails\. .*brew install openjdk@17 maven"):
+    with pytest.raises(LabError, match=r"java -version` fails\. .*brew install openjdk@17 maven.*export JAVA_HOME="):
         jars.ensure("3.9.1")
 
 

@@ -31,11 +31,11 @@ def run(tmp_path):
     for name in "bash", "dirname", "sed", "grep", "xargs":
         (tmp_path / "bin" / name).symlink_to(shutil.which(name))
 
-    def run(command, stand_ins):
+    def run(command, stand_ins, **variables):
         for name, script in {"python3": "exit 1", **stand_ins}.items():
             (tmp_path / "bin" / name).write_text(f'#!/bin/sh\necho {name} "$@" >>calls\n{script}\n')
             (tmp_path / "bin" / name).chmod(0o755)
-        environment = {"PATH": str(tmp_path / "bin")}
+        environment = {"PATH": str(tmp_path / "bin"), **variables}
         result = subprocess.run(command.split(), cwd=tmp_path, env=environment, capture_output=True, text=True)
         return result, (tmp_path / "calls").read_text().splitlines()
 
@@ -48,6 +48,21 @@ def test_a_missing_java_is_reported_before_anything_is_installed(run, command):
     assert (result.returncode, calls) == (2, ["id -u"])
     assert f"run {command} again" in result.stderr
     assert "tools/test fast" in result.stderr
+
+
+@pytest.mark.parametrize(("command", "needs_maven"), [("tools/demo", False), ("tools/setup", True)])
+def test_the_demo_needs_no_maven_with_a_download_of_kafka(run, command, needs_maven):
+    jdk = dict.fromkeys(["java", "javac"], "echo 'openjdk version \"17.0.9\"'")
+    result, calls = run(command, {"id": "echo 1000", **jdk}, PYKRAFT_KAFKA_HOME="kafka")
+    has_gone_on = any(call.startswith("python3 ") for call in calls)
+    assert ("Maven" in result.stderr, has_gone_on) == (needs_maven, not needs_maven), result.stderr
+
+
+@pytest.mark.parametrize("manager", ["apt-get", "brew", "dnf"])
+def test_the_advice_on_a_missing_java_names_only_the_systems_own_package_manager(run, manager):
+    result, _ = run("tools/demo", {"id": "echo 1000", manager: ""})
+    assert {each for each in ("apt-get", "brew") if each in result.stderr} == {manager} - {"dnf"}
+    assert ("JAVA_HOME" in result.stderr) == (manager == "brew")
 
 
 @pytest.mark.parametrize("apt_exit_code", [0, 100])
