@@ -1,18 +1,21 @@
 # A ZooKeeper cluster of three brokers that pykraft migrates: docker compose --file docs/examples/compose.yaml up
 # Clients on this machine connect to localhost:9092.
+# All data is in anonymous volumes, so the five services keep it or lose it together. If you name one volume, name all
+# five: a controller with old data refuses a ZooKeeper that has begun a new cluster.
 name: pykraft-migration
 
 x-broker: &broker
   image: apache/kafka:3.9.1
-  depends_on: [zookeeper]
-  configs:
-    - source: broker
-      target: /etc/kafka/broker.properties
+  # Compose stops services in the reverse order. A migrating broker needs the controller for its controlled shutdown.
+  depends_on: [zookeeper, pykraft]
+  stop_grace_period: 60s
+  volumes: ["./broker.properties:/etc/kafka/broker.properties:ro,z", /var/lib/kafka/data]
 
 services:
   zookeeper:
     image: apache/kafka:3.9.1
-    command: [/opt/kafka/bin/zookeeper-server-start.sh, /opt/kafka/config/zookeeper.properties]
+    command: [/opt/kafka/bin/zookeeper-server-start.sh, /etc/kafka/zookeeper.properties]
+    volumes: ["./zookeeper.properties:/etc/kafka/zookeeper.properties:ro,z", /var/lib/kafka/data]
 
   pykraft:
     build:
@@ -29,7 +32,7 @@ services:
       KAFKA_ZOOKEEPER_CONNECT: zookeeper:2181
       KAFKA_ZOOKEEPER_METADATA_MIGRATION_ENABLE: "true"
     ports: ["9404:9404"]
-    volumes: ["controller:/data"]
+    volumes: [/data]
 
   broker-0:
     <<: *broker
@@ -60,17 +63,3 @@ services:
       - --override=listeners=PLAINTEXT://:19092,HOST://:9096
       - --override=advertised.listeners=PLAINTEXT://broker-2:19092,HOST://localhost:9096
     ports: ["9096:9096"]
-
-configs:
-  broker:
-    content: |
-      zookeeper.connect=zookeeper:2181
-      zookeeper.metadata.migration.enable=true
-      controller.quorum.voters=3000@pykraft:9093
-      controller.listener.names=CONTROLLER
-      inter.broker.listener.name=PLAINTEXT
-      listener.security.protocol.map=PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT,CONTROLLER:PLAINTEXT
-      log.dirs=/var/lib/kafka/data
-
-volumes:
-  controller:
