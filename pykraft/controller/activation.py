@@ -13,6 +13,7 @@ from pykraft.config.values import is_enabled
 from pykraft.controller.configs.elr import elr_safety_records
 from pykraft.controller.copied_by_3_4 import repair_records
 from pykraft.controller.log_lines import LogLine
+from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.transactions import abort_transaction
 from pykraft.errors import PykraftError
@@ -132,7 +133,7 @@ def _check_release(ctx: OperationContext) -> None:
         what = "holds" if image.features else "is to begin with"
         raise ActivationError(
             f"the log {what} metadata.version {version.text}, and release {release} has"
-            f" {versions[0].text} to {versions[-1].text}: give --release {version.release}"
+            f" {versions[0].text} to {versions[-1].text}: give --release {Release.of_metadata_version(version)}"
         )
     state = image.stable_zk_migration_state
     if not release.has_zookeeper and state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION):

@@ -232,11 +232,14 @@ def test_c50_activation_fails_if_the_metadata_version_is_too_old_for_migration(
         first_records(cluster_of(release, version, migration=True))
 
 
-@pytest.mark.parametrize(("release", "log"), [("3.9", "4.0-IV0"), ("3.4", "3.5-IV0"), ("4.1", "3.3-IV2")])
-def test_activation_fails_if_the_release_does_not_support_the_logs_metadata_version(release: str, log: str) -> None:
+@pytest.mark.parametrize(
+    ("release", "log", "advised"), [("3.9", "4.0-IV0", "4.0"), ("3.4", "3.5-IV0", "3.5"), ("4.1", "3.3-IV2", "3.4")]
+)
+def test_activation_names_a_supported_release_that_has_the_logs_metadata_version(release, log, advised) -> None:
     version = metadata_version_from_text(log)
-    with pytest.raises(ActivationError, match=f"give --release {version.release}"):
+    with pytest.raises(ActivationError, match=f"give --release {advised}"):
         activation_records(cluster_of(release, version).ctx())
+    activation_records(cluster_of(advised, version).ctx())
 
 
 @pytest.mark.parametrize("state", [ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION])
