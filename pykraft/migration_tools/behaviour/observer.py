@@ -100,7 +100,11 @@ async def observe(logins: Logins, target: Target) -> Observation:
         for broker_id in target.kraft_brokers:  # Each has replayed its own log, and can have lost other entries.
             alone = Target({broker_id: target.brokers[broker_id]})
             own = await _Observer(logins, alone, found.listener).observe_access()
-            found.access_by_broker[broker_id] = own.facts
+            # Facts on which the brokers agree are shared, so that memory grows only with the brokers that differ.
+            found.access_by_broker[broker_id] = {
+                aspect: found.facts[aspect] if found.facts.get(aspect) == facts else facts
+                for aspect, facts in own.facts.items()
+            }
             found.gaps |= own.gaps
         return found
     reasons, usable = [], []

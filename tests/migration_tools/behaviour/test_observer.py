@@ -103,3 +103,11 @@ async def test_a_quota_or_a_right_that_only_the_second_kraft_broker_has_lost_is_
     assert (await changes())["changed:response:DescribeAcls"].endswith("on broker 2")
     second.is_denied = False
     assert (await changes())["changed:quota:default-user:producer_byte_rate"].endswith("absent")
+
+
+async def test_brokers_that_agree_on_their_quotas_share_one_copy_of_them(broker, nursery):
+    broker.known_brokers = [1, 2, 3]
+    target = Target(dict.fromkeys(broker.known_brokers, (await broker.start(nursery)).brokers[1]))
+    baseline = await observe(Logins(), target)
+    found = await observe(Logins(), target._replace(baseline=baseline, kraft_brokers=broker.known_brokers))
+    assert [facts["quota"] is found.facts["quota"] for facts in found.access_by_broker.values()] == [True] * 3
