@@ -5,7 +5,8 @@ facts, and then judges them in pure functions.
 
 * Before a migration, `zk_survey` reads ZooKeeper. `preflight` checks its znodes, `preflight_properties` the nodes'
   files, `preflight_dynamic` the dynamic configs, and `preflight_access` the logins and permissions between nodes.
-  `controller_settings` says which of the brokers' settings a controller needs too.
+  `controller_settings` says which of the brokers' settings a controller needs too, and `start_checks` whether Kafka
+  starts with a file.
 * During a migration, `status_facts` reads the quorum, ZooKeeper and the brokers, and `leaders_log` follows the metadata
   log. From these facts, `status` decides whether each stage is done, waiting or blocked, and `next_steps` what the
   operator does next.

@@ -1,15 +1,15 @@
 """Checks the nodes' server.properties files before a migration. Pure.
 
 `process.roles` determines the kind of node. It is unset for a ZooKeeper-mode broker, `broker` for a broker that has
-moved to KRaft mode, and `controller` for a controller. Source: KafkaConfig.scala (validateValues), KRaftConfigs.java,
-docs/ops.html (kraft_zk_migration), Kafka 3.9.
+moved to KRaft mode, and `controller` for a controller. `start_checks` has the checks of whether Kafka starts with a
+file. Source: KRaftConfigs.java, docs/ops.html (kraft_zk_migration), Kafka 3.9.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 import msgspec
@@ -17,15 +17,15 @@ import msgspec
 from pykraft.common.address import HostPort
 from pykraft.common.wording import some
 from pykraft.config.errors import ConfigError, UnknownValueError
-from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
+from pykraft.config.kafka_config import CONTROLLER_LISTENERS, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import Properties
-from pykraft.controller.configs.kafka_checks import invalid_values, kafka_rejection_reasons, out_of_range
 from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
-from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
+from pykraft.image.metadata_version import MetadataVersion
 from pykraft.migration.passwords import SecretForm
 from pykraft.migration.preconditions import contents_without_record
+from pykraft.migration_tools import start_checks
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.confluent_server import check_confluent_server
 from pykraft.migration_tools.controller_settings import BROKER_SESSION_TIMEOUT, BrokerSettings, check_plugins
@@ -34,24 +34,24 @@ from pykraft.migration_tools.findings import Finding, Severity, blocker, warning
 from pykraft.migration_tools.preflight import MIN_ISR, SurveyedCluster, stalled_topics
 from pykraft.migration_tools.preflight_access import check_access
 from pykraft.migration_tools.preflight_dynamic import check_dynamic_configs, with_controller_protocols
+from pykraft.migration_tools.protocol_versions import parse_version
 from pykraft.migration_tools.release_limits import check_releases
 from pykraft.migration_tools.setting_readers import (
     ACL_AUTHORIZER,
+    CONTROL_PLANE_LISTENER,
     IBP,
     MIGRATION_FLAG,
     OLD_SECRET,
-    RESERVED_BROKER_MAX_ID,
     SECRET,
     STANDARD_AUTHORIZER,
+    ZOOKEEPER_CONNECT,
 )
 from pykraft.zookeeper import paths
 
 T = TypeVar("T")
 
 REMOVED_AUTHORIZER: Final = "kafka.security.auth.SimpleAclAuthorizer"
-_NO_START: Final = "correct it: Kafka does not start"
 _ABOUT_A_KEY: Final = (Code.CONTROLLER_SETTING, Code.CONTROLLER_VALUE, Code.BROKERS_DIFFER, Code.NOT_THE_SAME)
-_RELEASE: Final = re.compile(r"(\d+)\.(\d+)")
 
 
 class _File(NamedTuple):
@@ -88,7 +88,7 @@ def check_properties(
             findings.append(
                 warning(Code.ENCODING, name, problem, "save the node's file as UTF-8 without a byte-order mark")
             )
-        findings += _check_file(_File(name, configs[name], facts, connect))
+        findings += _check_file(_File(name, configs[name], facts, connect), KafkaConfig.of_other_machine(properties))
     findings += _check_across_files(configs, layers, facts, client)
     findings += check_confluent_server([*configs.items()], has_begun=facts.is_migrated)
     return [
@@ -121,30 +121,15 @@ def _secrets_for(config: KafkaConfig, facts: SurveyedCluster) -> list[str]:
     return facts.secrets
 
 
-def _check_file(file: _File) -> list[Finding]:
-    found: list[Finding] = []
-    unknown: set[str] = set()
+def _check_file(file: _File, static: KafkaConfig) -> list[Finding]:
+    """Make all checks of one node. `static` has the file's settings without the dynamic configs."""
     roles = None if "process.roles" in file.config.unknown else _role(file.config)
-    for check in (_roles, *_CHECKS.get(roles, ()), _shared_values):
-        try:
-            for finding in check(file):
-                found.append(finding)  # noqa: PERF402 - keeps the findings before an error
-        except UnknownValueError as error:
-            unknown.add(error.key)
-        except ConfigError as error:
-            found.append(
-                blocker(Code.INVALID_SETTING, file.name, f"has {error}", _NO_START, about=_first_key(str(error)))
-            )
-    if unknown:
-        problem = f"takes {', '.join(sorted(unknown))} from a config provider: the preflight cannot tell the value"
-        found.append(warning(Code.UNKNOWN_VALUE, file.name, problem, "to have it checked, pass a copy with the value"))
-    return list(dict.fromkeys(found))
-
-
-def _first_key(message: str) -> str:
-    """Return the first Kafka config key in an error message, or an empty string. It becomes part of a finding's id."""
-    found = re.search(r"[a-z]+(\.[a-z]+)+|listeners", message)
-    return "" if found is None else found[0]
+    checks = [
+        *(partial(check, file) for check in (_roles, *_CHECKS.get(roles, ()))),
+        *(partial(check, file.name, static) for check in _START_CHECKS.get(roles, ())),
+        partial(_shared_values, file),
+    ]
+    return start_checks.run_checks(file.name, checks)
 
 
 def _role(config: KafkaConfig) -> str:
@@ -178,14 +163,6 @@ def node_id_of(config: KafkaConfig) -> int | None:
         return None
 
 
-def _written_id(config: KafkaConfig) -> int | None:
-    """Return the configured node.id or broker.id, or None if it is unset or empty.
-
-    Raises ConfigError if the value is not a number.
-    """
-    return config.node_id if config.is_set(config.first_key("node.id", "broker.id")) else None
-
-
 def _chroot(file: _File) -> Iterator[Finding]:
     if file.connect is None:
         return
@@ -212,10 +189,6 @@ def _zk_broker_flag(file: _File) -> Iterator[Finding]:
 
 def _zk_broker(file: _File) -> Iterator[Finding]:
     name, config, facts, _ = file
-    if not config.is_set("zookeeper.connect"):
-        yield blocker(
-            Code.ZOOKEEPER_CONNECT, name, "has no zookeeper.connect", "keep it until the broker is in KRaft mode"
-        )
     if (secrets := _secrets_for(config, facts)) and not config.is_set(SECRET):
         yield blocker(
             Code.PASSWORD_ENCODER,
@@ -258,108 +231,20 @@ def _zk_broker(file: _File) -> Iterator[Finding]:
         )
 
 
-def _broker_id(file: _File) -> Iterator[Finding]:
+def _controller_listeners_of_zk_broker(file: _File) -> Iterator[Finding]:
+    """Check the listeners with which a broker in migration mode passes Kafka's validation, but cannot migrate."""
     name, config, _, _ = file
-    number = _written_id(config)
-    if number is None or number < 0:
-        yield blocker(
-            Code.GENERATED_BROKER_ID,
-            name,
-            "has no broker.id: a broker with a generated id cannot migrate",
-            "set broker.id to the id in the broker's meta.properties",
-        )
-        return
-    if config.integer("broker.id", number) != number:
-        yield blocker(
-            Code.BROKER_ID,
-            name,
-            f"{config.shown('broker.id')} and {config.shown('node.id')} differ",
-            "set both to the broker's id, or only broker.id",
-        )
-    limit = config.integer("reserved.broker.max.id", RESERVED_BROKER_MAX_ID)
-    if number > limit and config.boolean("broker.id.generation.enable", default=True):
-        yield blocker(
-            Code.BROKER_ID,
-            name,
-            f"broker.id={number} is above reserved.broker.max.id={limit}",
-            f"set reserved.broker.max.id={number} or broker.id.generation.enable=false",
-        )
-
-
-def _quorum(file: _File) -> Iterator[Finding]:
-    name, config, _, _ = file
-    try:
-        has_controllers = any([config.voters, config.bootstrap_servers])
-    except UnknownValueError:
-        raise
-    except ConfigError as error:
-        remedy = f"write {VOTERS} as ID@HOST:PORT,… and {BOOTSTRAP_SERVERS} as HOST:PORT,…"
-        yield blocker(Code.QUORUM_VOTERS, name, f"has {error}", remedy)
-        return
-    if not has_controllers:
-        yield blocker(
-            Code.QUORUM_VOTERS,
-            name,
-            f"names no controllers: neither {VOTERS} nor {BOOTSTRAP_SERVERS} is set",
-            f"set {VOTERS}=ID@HOST:PORT,… of the controllers",
-        )
-
-
-def _listener_names(file: _File) -> Iterator[Finding]:
-    name, config, _, _ = file
-    if not config.is_set(CONTROLLER_LISTENERS):
-        yield blocker(
-            Code.CONTROLLER_LISTENER_NAMES,
-            name,
-            f"{CONTROLLER_LISTENERS} is not set",
-            "set it to the name of the controllers' listener, such as CONTROLLER",
-        )
-
-
-def _controller_listeners_of_broker(file: _File) -> Iterator[Finding]:
-    name, config, _, _ = file
+    yield from start_checks.no_controller_listener(name, config)
     for listener in config.controller_listener_names:
-        is_own = listener in config.listeners or listener in _advertised_if_known(config)
-        if is_own and listener != config.get("control.plane.listener.name", "").upper():
-            yield blocker(
-                Code.CONTROLLER_LISTENER_NAMES,
-                name,
-                f"{listener}, a listener of the controllers, is in listeners too",
-                "brokers have no controller listener: remove it from listeners and advertised.listeners",
-            )
-
-
-def _advertised_if_known(config: KafkaConfig) -> Iterable[str]:
-    return () if "advertised.listeners" in config.unknown else config.advertised_listeners
-
-
-def _controller_protocols_of_broker(file: _File) -> Iterator[Finding]:
-    for listener in file.config.controller_listener_names:
-        if listener not in file.config.protocol_map and listener not in SecurityProtocol.__members__:
-            yield blocker(
-                Code.LISTENER_PROTOCOL_MAP,
-                file.name,
-                f"listener.security.protocol.map has no {listener}",
-                f"add {listener}:PLAINTEXT, or the security protocol of the controller listener",
-            )
-
-
-def _inter_broker_listener_of_broker(file: _File) -> Iterator[Finding]:
-    inter_broker = file.config.inter_broker_listener_name
-    own = {*file.config.listeners, *file.config.advertised_listeners}
-    if own and inter_broker not in own:
-        yield blocker(
-            Code.INTER_BROKER_LISTENER,
-            file.name,
-            f"the inter-broker listener {inter_broker} is not in listeners",
-            "set inter.broker.listener.name to one of the listeners",
-        )
+        # In this mode, a listener's name can stand for its security protocol.
+        if listener not in config.protocol_map and listener not in SecurityProtocol.__members__:
+            yield start_checks.no_controller_protocol(name, config, listener)
 
 
 def _version(file: _File) -> Iterator[Finding]:
     name, config, facts, _ = file
     text = config.get(IBP, "")
-    if not text:
+    if IBP not in config:
         yield warning(
             Code.INTER_BROKER_PROTOCOL,
             name,
@@ -369,17 +254,8 @@ def _version(file: _File) -> Iterator[Finding]:
         return
     version = parse_version(text)
     if version is None:
-        yield blocker(
-            Code.INTER_BROKER_PROTOCOL, name, f"{IBP}={text} is not a known version", "use a release such as 3.9"
-        )
-    elif version < MetadataVersion.IBP_3_4_IV0:
-        yield blocker(
-            Code.INTER_BROKER_PROTOCOL,
-            name,
-            f"{IBP}={text}: a migration needs 3.4-IV0 or later",
-            "upgrade the brokers to 3.6 or later, then raise the setting on all brokers",
-        )
-    elif version < MetadataVersion.IBP_3_6_IV1:
+        return
+    if MetadataVersion.IBP_3_4_IV0 <= version < MetadataVersion.IBP_3_6_IV1:
         yield warning(
             Code.INTER_BROKER_PROTOCOL,
             name,
@@ -388,30 +264,9 @@ def _version(file: _File) -> Iterator[Finding]:
             f"upgrade the brokers to 3.6 or later, then raise the setting; or start pykraft's controller with"
             f" --release {version.release}",
         )
-    if version is not None and (lost := contents_without_record(version, facts.scram_users, facts.tokens)):
+    if lost := contents_without_record(version, facts.scram_users, facts.tokens):
         problem, _, remedy = lost.partition(": ")
         yield blocker(Code.NO_RECORD, name, f"{IBP}={text}: {problem}", remedy)
-    directories = config.log_directories if version is None or version < MetadataVersion.IBP_3_7_IV2 else ()
-    if len(directories) > 1:
-        yield blocker(
-            Code.SEVERAL_LOG_DIRS,
-            name,
-            f"has {len(directories)} log directories, and {IBP}={text} has no directory ids",
-            f"raise {IBP} to 3.7-IV2 or later on all brokers, or migrate with one directory",
-        )
-
-
-def parse_version(text: str) -> MetadataVersion | None:
-    """Parse an inter.broker.protocol.version, or return None if the text is no known version.
-
-    Every version before 3.0-IV1, which is the lowest metadata.version, gives that version.
-    """
-    try:
-        return metadata_version_from_text(".".join(text.split(".")[:2]))  # Kafka ignores what follows a second dot.
-    except UnknownMetadataVersionError:
-        match = _RELEASE.match(text)
-        is_old = match is not None and (int(match[1]) < 3 or text == "3.0-IV0")
-        return MetadataVersion.IBP_3_0_IV1 if is_old else None
 
 
 def _zk_authorizer(file: _File) -> Iterator[Finding]:
@@ -448,26 +303,37 @@ def _zk_authorizer(file: _File) -> Iterator[Finding]:
         )
 
 
-def _kraft_broker(file: _File) -> Iterator[Finding]:
-    name, config, facts, _ = file
-    if not facts.is_migrated:
+def _kraft_mode_too_early(file: _File) -> Iterator[Finding]:
+    name, _, facts, connect = file
+    if facts.is_migrated:
+        return
+    if connect is None and not facts.cluster_id:
+        yield warning(
+            Code.KRAFT_MODE_TOO_EARLY,
+            name,
+            "is in KRaft mode (process.roles=broker), which works only after ZooKeeper's metadata was copied",
+            "to have that checked, give --zookeeper",
+        )
+    else:
         yield blocker(
             Code.KRAFT_MODE_TOO_EARLY,
             name,
             "is in KRaft mode (process.roles=broker) before ZooKeeper's metadata was copied",
             f"run the broker in ZooKeeper mode with {MIGRATION_FLAG}=true until the copy is done",
         )
-    left = [key for key in ("zookeeper.connect", MIGRATION_FLAG, "control.plane.listener.name") if config.is_set(key)]
+
+
+def _kraft_broker(file: _File) -> Iterator[Finding]:
+    name, config, _, _ = file
+    left = [key for key in (ZOOKEEPER_CONNECT, MIGRATION_FLAG) if config.is_set(key)]
+    left += [CONTROL_PLANE_LISTENER] if CONTROL_PLANE_LISTENER in config else []
     if left:
-        yield blocker(Code.ZOOKEEPER_LEFT, name, f"has {', '.join(left)} in KRaft mode", "remove these settings")
+        has_only_default = left == [MIGRATION_FLAG] and config.known.get(MIGRATION_FLAG, "").lower() == "false"
+        report = warning if has_only_default else blocker
+        remedy = "remove these settings if the broker is to run in KRaft mode"
+        yield report(Code.ZOOKEEPER_LEFT, name, f"has {', '.join(left)} in KRaft mode", remedy)
     if config.get("authorizer.class.name") == ACL_AUTHORIZER:
         yield blocker(Code.AUTHORIZER, name, "AclAuthorizer does not work in KRaft mode", f"use {STANDARD_AUTHORIZER}")
-
-
-def _node_id(file: _File) -> Iterator[Finding]:
-    if _written_id(file.config) is None:
-        wanted = "the former broker.id" if _role(file.config) == "broker" else "an id that no broker has"
-        yield blocker(Code.NODE_ID, file.name, "has no node.id", f"set it to {wanted}")
 
 
 def _controller_flag(file: _File) -> Iterator[Finding]:
@@ -514,29 +380,6 @@ def _controller(file: _File) -> Iterator[Finding]:
         )
 
 
-def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
-    """Report the settings with which Kafka 3.9 would refuse to start a controller.
-
-    Brokers' files need no such check, since the brokers already run with them.
-    """
-    name, config, _, _ = file
-    release = Release(3, 9)
-    keys = [key for key in config.known if config[key] != HIDDEN]
-    problems = [*dict.fromkeys([*invalid_values(config, keys, release), *out_of_range(config, keys, release)])]
-    if not config.is_set("listeners"):
-        yield warning(
-            Code.NO_LISTENERS, name, "has no listeners, without which only pykraft's controller starts", "set it"
-        )
-    elif any(
-        each.host == "0.0.0.0" for own, each in config.listeners.items() if own not in config.advertised_listeners
-    ):
-        problems.append("listeners has the host 0.0.0.0, which cannot be advertised; leave the host empty")
-    for problem in (*problems, *(text.partition("; pykraft")[0] for text in kafka_rejection_reasons(config, release))):
-        yield blocker(
-            Code.REJECTED_BY_KAFKA, name, f"is rejected by Kafka: {problem}", _NO_START, about=_first_key(problem)
-        )
-
-
 def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
     name, config, facts, _ = file
     listener = config.inter_broker_listener_name
@@ -564,29 +407,17 @@ def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
         )
 
 
-_QUORUM: Final = (_quorum, _listener_names)
-_BROKER_LISTENERS: Final = (
-    _controller_listeners_of_broker,
-    _controller_protocols_of_broker,
-    _inter_broker_listener_of_broker,
-)
 _CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], ...]]] = {
-    "": (_chroot, _zk_broker_flag, _zk_broker, _broker_id, *_QUORUM, *_BROKER_LISTENERS, _version, _zk_authorizer),
-    "broker": (_kraft_broker, _node_id, *_QUORUM, *_BROKER_LISTENERS),
-    "controller": (
-        _chroot,
-        _controller_flag,
-        _controller,
-        _node_id,
-        *_QUORUM,
-        _inter_broker_listener_of_controller,
-        _rejected_by_kafka,
-    ),
+    "": (_chroot, _zk_broker_flag, _zk_broker, _controller_listeners_of_zk_broker, _version, _zk_authorizer),
+    "broker": (_kraft_mode_too_early, _kraft_broker),
+    "controller": (_chroot, _controller_flag, _controller, _inter_broker_listener_of_controller),
 }
-"""The checks to run on a properties file, by its process.roles.
-
-A setting whose value is unknown or invalid aborts only the check that reads it.
-"""
+"""The checks to run on a properties file, by its process.roles."""
+_START_CHECKS: Final[Mapping[str | None, tuple[start_checks.Check, ...]]] = {
+    "": start_checks.BROKER_IN_MIGRATION_MODE,
+    "broker": start_checks.BROKER_IN_KRAFT_MODE,
+    "controller": start_checks.CONTROLLER,
+}
 
 
 def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | None]) -> dict[str, T]:
@@ -705,12 +536,6 @@ def _other_inter_broker_listeners(
 
 def _voters_text(config: KafkaConfig) -> str | None:
     return ",".join(f"{voter.id}@{HostPort(voter.host, voter.port)}" for voter in sorted(config.voters)) or None
-
-
-def other_version(brokers: Iterable[KafkaConfig], version: MetadataVersion) -> str | None:
-    """Return a broker's inter.broker.protocol.version that differs from the controllers' `version`, if any."""
-    texts = (config.known.get(IBP) for config in brokers)
-    return next((text for text in texts if text and parse_version(text) is not version), None)
 
 
 def _check_node_ids(

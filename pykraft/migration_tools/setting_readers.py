@@ -38,6 +38,7 @@ PRINCIPAL_BUILDER: Final = "principal.builder.class"
 UNCLEAN_ELECTION: Final = "unclean.leader.election.enable"
 ACL_AUTHORIZER: Final = "kafka.security.authorizer.AclAuthorizer"
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+ID_GENERATION: Final = "broker.id.generation.enable"
 RESERVED_BROKER_MAX_ID: Final = 1000
 CONFLUENT_LINK_TOPIC: Final = "confluent.cluster.link.metadata.topic.enable"
 CONFLUENT_RULE_PROVIDERS: Final = "confluent.authorizer.access.rule.providers"
@@ -280,6 +281,11 @@ def group_of(key: str) -> Group | None:
     if key not in BROKER_CONFIGS and key not in _OUTSIDE_KAFKA_CONFIG:
         return None
     return next((group for group in GROUPS if any(fnmatchcase(key, each) for each in group.patterns.split())), None)
+
+
+def is_zookeeper_key(key: str) -> bool:
+    """Return whether a key is one of the zookeeper.* settings, which a node loses in KRaft mode."""
+    return key.startswith("zookeeper.")
 
 
 def without_listener(key: str) -> str:

@@ -49,3 +49,9 @@ def test_the_documented_notify_and_fetch_commands_are_accepted_in_a_plan() -> No
     *notifies, fetch = shown("toml", "reference/migration-plan.md")
     assert [bool(parse_plan(notify + written).notify) for notify in notifies] == [True, True]
     assert parse_plan(written.replace("[brokers.hosts]", f"{fetch}[brokers.hosts]")).brokers.fetch
+
+
+def test_the_settings_of_the_manual_migration_pass_the_preflight_with_any_default_listener() -> None:
+    added, protocols, _ = shown("properties", "migration-manual.md")
+    own = "broker.id=0\nzookeeper.connect=zk:2181\nlisteners=PLAINTEXT://b:9092,SSL://b:9094,SASL_SSL://b:9095\n"
+    assert check_properties({"broker.properties": parse_properties(own + added + protocols)}) == []

@@ -23,7 +23,7 @@ from pykraft.migration_tools.controller_certificates import presented_certificat
 from pykraft.migration_tools.findings import Acceptances
 from pykraft.migration_tools.live_comparison import BusyZnodes
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
-from pykraft.migration_tools.preflight_properties import other_version
+from pykraft.migration_tools.protocol_versions import other_version
 from pykraft.migration_tools.setting_readers import IBP, SECRET
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S
 from pykraft.migration_tools.zk_comparison import Compare, missing_operations, overwritten_values

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Final
 
 import msgspec
@@ -19,13 +19,17 @@ from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
+from pykraft.migration_tools import start_checks
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.confluent_server import check_confluent_server
 from pykraft.migration_tools.controller_settings import BrokerSettings
 from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings, to_carry_over
 from pykraft.migration_tools.findings import Finding, Severity, blocker, blockers, warning
 from pykraft.migration_tools.logins import CONTROLLER_MECHANISM, Connection, client_login
+from pykraft.migration_tools.orchestrator.node_files import DUE
 from pykraft.migration_tools.orchestrator.node_properties import (
+    BEFORE_MIGRATION,
+    FILES_KEPT_MAX,
     Kind,
     Mode,
     NodeProperties,
@@ -37,7 +41,8 @@ from pykraft.migration_tools.orchestrator.node_properties import (
 from pykraft.migration_tools.orchestrator.plan import Plan
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.preflight_dynamic import check_restarts
-from pykraft.migration_tools.preflight_properties import check_properties, parse_version
+from pykraft.migration_tools.preflight_properties import check_properties
+from pykraft.migration_tools.protocol_versions import other_version, parse_version
 from pykraft.migration_tools.release_limits import check_releases, in_image
 from pykraft.migration_tools.setting_readers import (
     ACL_AUTHORIZER,
@@ -47,6 +52,7 @@ from pykraft.migration_tools.setting_readers import (
     MIGRATION_FLAG,
     ZOOKEEPER_CONNECT,
     is_secret,
+    is_zookeeper_key,
     plugin_keys,
 )
 
@@ -67,6 +73,14 @@ _FIRST_AGENTS_KEYS: Final = frozenset(
     }
 )
 """The settings that the oldest version of the node agent (revision 0) is able to write."""
+_START_CHECKS: Final = {
+    (Kind.BROKER, Mode.ZOOKEEPER): start_checks.BROKER_IN_ZOOKEEPER_MODE,
+    (Kind.BROKER, Mode.MIGRATION): start_checks.BROKER_IN_MIGRATION_MODE,
+    (Kind.BROKER, Mode.KRAFT): start_checks.BROKER_IN_KRAFT_MODE,
+    (Kind.CONTROLLER, Mode.ZOOKEEPER): (),  # The controller is stopped.
+    (Kind.CONTROLLER, Mode.MIGRATION): start_checks.CONTROLLER,
+    (Kind.CONTROLLER, Mode.KRAFT): start_checks.CONTROLLER,
+}
 _RELEASE_OPTION: Final = re.compile(r"""--release-version[ =]+['"\\]*(\d[\w.-]*)""")
 _CLUSTER_ID_OPTION: Final = re.compile(r"""--cluster-id[ =]+['"\\]*([\w-]{22})(?![\w-])""")
 _VOTER_OPTIONS: Final = re.compile(r"--standalone|--initial-controllers|\s-[sI]\b")
@@ -114,8 +128,55 @@ class ClusterFiles:
         has_blank = (
             mode is Mode.KRAFT and original.known.get(AUTHORIZER) == ACL_AUTHORIZER != original.written[AUTHORIZER]
         )
-        is_restored = all(key.startswith("zookeeper.") for key in changed)
+        is_restored = all(map(is_zookeeper_key, changed))
         return mode is not Mode.ZOOKEEPER and (not is_restored or has_blank or has_generated_id(original))
+
+    def needs_agent_of_revision_3(self, node_id: int, mode: Mode) -> bool:
+        """Return whether an earlier agent would misjudge a node's mode, or write other zookeeper.* settings for `mode`.
+
+        Such an agent takes every file with the migration flag for one of migration mode. It restores the backup's
+        settings only if the file does not mention that flag, and it never replaces an empty zookeeper.connect.
+        """
+        node = self._nodes[node_id]
+        if node.kind is Kind.CONTROLLER and mode is Mode.ZOOKEEPER:
+            return False  # A stopped controller reads no file, and ZooKeeper's takeover must not wait.
+        if node.is_kraft_broker_with_flag:
+            return True
+        now, backup = Properties(node.text), Properties(node.before or "")
+        written = [*Properties(node.original()).items(), *Properties(self.text_for(node_id, mode)).items()]
+        changed = {key for key, value in written if is_zookeeper_key(key) and value != now.get(key)} - {MIGRATION_FLAG}
+        return any(key in now or (key in backup and MIGRATION_FLAG in now) for key in changed)
+
+    def start_blockers(self, node_id: int, mode: Mode, metadata_version: MetadataVersion | None) -> list[Finding]:
+        """Return the blockers with which Kafka would not start a node with its file for `mode`.
+
+        `metadata_version` is the quorum's, if known. The result is empty for a file that cannot be rewritten.
+        """
+        node, name = self._nodes[node_id], self._name(node_id)
+        if node.kind is Kind.CONTROLLER and self._has_pykraft_controllers:  # They accept more than Kafka's do.
+            return []
+        try:
+            text = self.text_for(node_id, mode)
+        except SettingsError:
+            return []
+        found = list(_start_blockers(name, text, node.kind, mode))
+        leaves_kraft_mode = node.kind is Kind.BROKER and mode is Mode.MIGRATION and node.mode(runs=True) is Mode.KRAFT
+        if leaves_kraft_mode and metadata_version and (other := other_version([parse(text)], metadata_version)):
+            problem = f"has {IBP}={other}, with which it cannot register at metadata.version {metadata_version.text}"
+            found.append(blocker(Code.METADATA_VERSION, name, problem, f"set {IBP}={metadata_version.text}"))
+        return found
+
+    def sources(self, node_id: int) -> str:
+        """Return the names of the files from which a node's next file is made, for an operator who has to edit them."""
+        node = self._nodes[node_id]
+        nodes = self._plan.of(node.kind)
+        path = nodes.path(node_id)
+        names = [path + DUE] if node.is_due else []
+        if nodes.fetch is not None:
+            names.append("the file on the node's host")
+        host = " on the node's host" if self._plan.agents else ""
+        backup = "" if node.before is None else f", or {path}{BEFORE_MIGRATION} if the value comes from there"
+        return f"{' and '.join(names) or path}{host}{backup}"
 
     def findings(self, facts: SurveyedCluster, client: KafkaConfig | None) -> list[Finding]:
         """Check every file that a migration and its rollback would write, and the plan's `format` command.
@@ -231,7 +292,7 @@ class ClusterFiles:
         is_put_back = node.before is not None and node.mode(runs=True) is Mode.KRAFT and node.text == node.original()
         if self._is_started(node_id) and not is_put_back:
             # A later restart must not bring in settings that no dry run has checked, such as an authorizer.
-            return {key: value for key, value in missing.items() if key.startswith("zookeeper.")}
+            return {key: value for key, value in missing.items() if is_zookeeper_key(key)}
         return missing
 
     def _login(self, broker: KafkaConfig) -> dict[str, str]:
@@ -312,15 +373,24 @@ class ClusterFiles:
                 codes.append(Code.ZOOKEEPER_CONNECT)
             yield from (finding for finding in check_properties({name: config}) if finding.code in codes)
 
-    def _pykraft_controller(self, controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
+    @property
+    def _has_pykraft_controllers(self) -> bool:
         commands = self._plan.controllers
-        if not _PYKRAFT_CONTROLLER.search(f"{commands.restart}\n{commands.stop}"):
+        return _PYKRAFT_CONTROLLER.search(f"{commands.restart}\n{commands.stop}") is not None
+
+    def _pykraft_controller(self, controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
+        if not self._has_pykraft_controllers:
             return
         for key in dict.fromkeys(key for config in controllers.values() for key in plugin_keys(config)):
             problem = "names a Java class, which pykraft's controller cannot run"
             yield blocker(
                 Code.NOT_OBEYED, key, problem, "use Kafka's controllers, or remove the setting from all nodes"
             )
+
+
+@lru_cache(maxsize=FILES_KEPT_MAX)  # Each poll of a rollback asks for the remaining files of all nodes.
+def _start_blockers(name: str, text: str, kind: Kind, mode: Mode) -> tuple[Finding, ...]:
+    return tuple(start_checks.start_blockers(name, parse(text), _START_CHECKS[kind, mode]))
 
 
 def brokers_advertising(config: KafkaConfig, facts: SurveyedCluster) -> list[int]:

@@ -23,7 +23,7 @@ from pykraft.migration_tools.orchestrator.format_command import (
 from pykraft.migration_tools.orchestrator.node_properties import Mode, has_generated_id, mode_of
 from pykraft.migration_tools.orchestrator.plan import REVERSIBLE_DAYS, SETTLE_S, PlanError, parse_plan
 from pykraft.migration_tools.preflight import SurveyedCluster
-from pykraft.migration_tools.preflight_properties import parse_version
+from pykraft.migration_tools.protocol_versions import parse_version
 from pykraft.migration_tools.setting_readers import IBP
 from pykraft.zookeeper.znodes import BrokerRegistration
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from pykraft.migration_tools.orchestrator.controller_files import Quorum
 from pykraft.migration_tools.orchestrator.plan import PlanError
-from pykraft.migration_tools.preflight_properties import parse_version
+from pykraft.migration_tools.protocol_versions import parse_version
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 LAST_RELEASE: Final = "3.9"

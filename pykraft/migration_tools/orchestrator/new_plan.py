@@ -33,7 +33,7 @@ from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.plan import PlanError
 from pykraft.migration_tools.orchestrator.shared_hosts import Footprint, footprint, shared
 from pykraft.migration_tools.preflight import SurveyedCluster
-from pykraft.migration_tools.preflight_properties import parse_version
+from pykraft.migration_tools.protocol_versions import parse_version
 from pykraft.migration_tools.setting_readers import IBP
 
 PASSWORD_BYTES: Final = 24

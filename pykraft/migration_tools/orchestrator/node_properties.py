@@ -20,6 +20,7 @@ from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.listeners import DEFAULT_PROTOCOL_MAP, SecurityProtocol, parse_names, parse_protocol_map
 from pykraft.config.properties import Properties, properties_text
+from pykraft.config.values import is_enabled
 from pykraft.controller.secrets import HIDDEN
 from pykraft.errors import PykraftError
 from pykraft.migration_tools.logins import CONTROLLER_MECHANISM, KEY_STORE, TRUST_STORE, Connection
@@ -29,12 +30,14 @@ from pykraft.migration_tools.setting_readers import (
     AUTHORIZER,
     CONTROL_PLANE_LISTENER,
     IBP,
+    ID_GENERATION,
     INTER_BROKER_LISTENER,
     MIGRATION_FLAG,
     RESERVED_BROKER_MAX_ID,
     STANDARD_AUTHORIZER,
     ZOOKEEPER_CONNECT,
     is_secret,
+    is_zookeeper_key,
     needed_keys,
 )
 
@@ -43,7 +46,6 @@ BEFORE_MIGRATION: Final = ".before-migration"
 
 _QUORUM_KEYS: Final = (VOTERS, BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS)
 _ID_KEYS: Final = ("broker.id", "node.id")
-_ID_GENERATION: Final = "broker.id.generation.enable"
 _LISTENER_KEYS: Final = ("listeners", "advertised.listeners")
 FILES_KEPT_MAX: Final = 4_096
 """The cache size for parsed and rewritten properties files, which each poll needs again for all nodes."""
@@ -86,16 +88,25 @@ class NodeProperties(msgspec.Struct, frozen=True):
             return Mode.ZOOKEEPER
         return mode_of(parse(self.text))
 
+    @property
+    def is_kraft_broker_with_flag(self) -> bool:
+        """Whether a broker's file of KRaft mode still has the migration flag set to true, which Kafka ignores."""
+        config = parse(self.text)
+        return config.process_roles == {"broker"} and is_enabled(config.known.get(MIGRATION_FLAG, ""))
+
     def text_for(self, mode: Mode, given: Mapping[str, str], zookeeper: str) -> str:
         """Return the node's server.properties for `mode`; see `in_mode` for the arguments. Raises SettingsError."""
         before = self.text if self.before is None else self.before
         return _cached_in_mode(mode, self.kind, self.text, before, tuple(given.items()), zookeeper)
 
     def original(self) -> str:
-        """Return the file from before the migration, with the edits that the user has made since."""
-        return (
-            self.text if self.before is None else _reverted(self.kind, _split(self.text, self.before)[0], self.before)
-        )
+        """Return the file from before the migration, with the edits that the user has made since.
+
+        This text becomes the next backup. So it keeps a broker's zookeeper.connect, which no rollback can do without.
+        """
+        if self.before is None:
+            return self.text
+        return _next_backup(self.kind, _split(self.text, self.before)[0], self.before)
 
     def without_secrets(self) -> NodeProperties:
         """Return a copy with only the settings that an orchestrator reads, and with secret values masked."""
@@ -110,7 +121,9 @@ def parse(text: str) -> KafkaConfig:
 
 
 def mode_of(settings: KafkaConfig) -> Mode:
-    """The mode in which a node with these settings starts. Raises ConfigError."""
+    """Return the mode in which Kafka starts a node with these settings. Raises ConfigError."""
+    if settings.process_roles == {"broker"}:  # Such a node ignores the migration flag.
+        return Mode.KRAFT
     if settings.boolean(MIGRATION_FLAG):
         return Mode.MIGRATION
     return Mode.KRAFT if settings.process_roles else Mode.ZOOKEEPER
@@ -213,10 +226,10 @@ def _controller(mode: Mode, file: Properties, added: dict[str, str], zookeeper: 
         _add_protocols(file, {listener: protocols[listener]})
     if mode is Mode.MIGRATION:
         file[MIGRATION_FLAG] = "true"
-        file.setdefault(ZOOKEEPER_CONNECT, zookeeper)
+        _fill_address(file, zookeeper)
     else:
         _leave_zookeeper(file)
-        added = {key: value for key, value in added.items() if not _is_zookeeper_key(key)}
+        added = {key: value for key, value in added.items() if not is_zookeeper_key(key)}
     return with_added(str(file), added)
 
 
@@ -290,7 +303,7 @@ def _fix_generated_id(file: Properties, broker: KafkaConfig, given: KafkaConfig)
     if "node.id" in file:
         file["node.id"] = file["broker.id"]
     if given.integer("broker.id", 0) > broker.integer("reserved.broker.max.id", RESERVED_BROKER_MAX_ID):
-        file[_ID_GENERATION] = "false"
+        file[ID_GENERATION] = "false"
 
 
 def _become_kraft_broker(file: Properties, broker: KafkaConfig, given: KafkaConfig) -> None:
@@ -311,12 +324,14 @@ def _become_kraft_broker(file: Properties, broker: KafkaConfig, given: KafkaConf
                 file[key] = ",".join(entry for entry in broker.names(key) if _listener_name(entry) != control_plane)
 
 
-def _is_zookeeper_key(key: str) -> bool:
-    return key.startswith("zookeeper.")
+def _fill_address(file: Properties, address: str) -> None:
+    """Set zookeeper.connect to `address` if the setting is missing or empty, and `address` is not."""
+    if trim(address) and not trim(file.get(ZOOKEEPER_CONNECT, "")):
+        file[ZOOKEEPER_CONNECT] = address
 
 
 def _leave_zookeeper(file: Properties) -> None:
-    for key in list(filter(_is_zookeeper_key, file)):
+    for key in list(filter(is_zookeeper_key, file)):
         del file[key]
 
 
@@ -341,11 +356,21 @@ def _reverted(kind: Kind, now: str, before: str) -> str:
         _revert_broker(file, old)
     else:
         _revert_controller(file, old)
-    if MIGRATION_FLAG not in Properties(now):
-        for key in filter(_is_zookeeper_key, old):
+    # In migration mode the settings are in use, so the user has removed a missing one on purpose.
+    if mode_of(parse(now)) is not Mode.MIGRATION:
+        for key in filter(is_zookeeper_key, old):
             file.setdefault(key, old[key])
+        _fill_address(file, old.get(ZOOKEEPER_CONNECT, ""))
     _restore(file, old, [MIGRATION_FLAG])
     return before if file == old and _has_same_other_lines(now, before) else str(file)
+
+
+@lru_cache(maxsize=FILES_KEPT_MAX)
+def _next_backup(kind: Kind, now: str, before: str) -> str:
+    file = Properties(_reverted(kind, now, before))
+    if kind is Kind.BROKER:
+        _fill_address(file, Properties(before).get(ZOOKEEPER_CONNECT, ""))
+    return str(file)
 
 
 def _revert_controller(file: Properties, old: Properties) -> None:
@@ -370,7 +395,7 @@ def _revert_broker(file: Properties, old: Properties) -> None:
             removed = [entry for entry in parse_names(old.get(key, "")) if _listener_name(entry) in names]
             if removed:
                 _set_entries(file, old, key, [*parse_names(file[key]), *removed], parse_names(old[key]))
-    generation = [_ID_GENERATION] if has_generated_id(KafkaConfig.of_other_machine(old)) else []
+    generation = [ID_GENERATION] if has_generated_id(KafkaConfig.of_other_machine(old)) else []
     _restore(file, old, ["process.roles", *_ID_KEYS, *generation, *_QUORUM_KEYS])
 
 

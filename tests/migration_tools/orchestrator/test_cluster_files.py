@@ -140,7 +140,7 @@ def test_a_controller_inherits_the_brokers_cluster_settings():
         ),
         (by_hand("", SASL_LISTENER, CLIENT), [f"no-login:{ALL}:{LOGIN_KEY}"]),
         (by_hand(f"{MAP}=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL\n"), [f"controller-protocol:{BROKERS}"]),
-        (by_hand("", "listeners=CONTROLLER://0.0.0.0:9093\n"), [f"rejected-by-kafka:{C3000}:listeners"]),
+        (by_hand("", "listeners=CONTROLLER://0.0.0.0:9093\n"), []),
         (by_hand("", "num.io.threads=0\n"), [f"rejected-by-kafka:{C3000}:num.io.threads"]),
         (by_hand("", "num.io.threads=x\n"), [f"rejected-by-kafka:{C3000}:num.io.threads"]),
         (by_hand(release="3.8"), ["release-version:format"]),

@@ -7,6 +7,7 @@ import pytest
 from pykraft.migration_tools.orchestrator.node_properties import (
     Kind,
     Mode,
+    NodeProperties,
     SettingsError,
     controller_addresses,
     differences,
@@ -132,3 +133,43 @@ def test_a_missing_broker_id_or_settings_backup_or_quorum_address_raises_setting
 def test_controller_addresses_are_read_from_quorum_voters_or_bootstrap_servers() -> None:
     assert controller_addresses(CONTROLLER) == ["c1:9093", "c2:9093"]
     assert controller_addresses({"controller.quorum.bootstrap.servers": "c1:1, c2:2"}) == ["c1:1", "c2:2"]
+
+
+FLAG = "zookeeper.metadata.migration.enable"
+PASSWORD = "zookeeper.ssl.truststore.password"
+
+
+@pytest.mark.parametrize(
+    ("text", "mode"),
+    [
+        (f"process.roles=broker\n{FLAG}=true\n", Mode.KRAFT),
+        (f"process.roles=broker\nconfig.providers=env\n{FLAG}=${{env:FLAG}}\n", Mode.KRAFT),
+        (f"process.roles=\n{FLAG}=true\n", Mode.MIGRATION),
+        (f"process.roles=controller\n{FLAG}=TRUE\n", Mode.MIGRATION),
+        (f"process.roles=controller\n{FLAG}=false\n", Mode.KRAFT),
+    ],
+)
+def test_the_migration_flag_decides_the_mode_of_every_node_but_a_kraft_broker(text, mode):
+    assert mode_of(parse(text)) is mode
+
+
+def test_a_broker_that_leaves_kraft_mode_keeps_the_zookeeper_values_of_its_file():
+    edited = f"{broker(Mode.KRAFT)}{FLAG}=false\nzookeeper.connect=new:2181\n{PASSWORD}=\n"
+    back = parse(broker(Mode.ZOOKEEPER, edited))
+    assert (back["zookeeper.connect"], back[PASSWORD], back.get(FLAG)) == ("new:2181", "", None)
+
+
+def test_a_zookeeper_setting_that_was_removed_in_migration_mode_stays_removed_but_the_backup_keeps_the_address():
+    edited = "".join(line for line in broker(Mode.MIGRATION).splitlines(True) if ZOOKEEPER not in line)
+    edited = edited.replace(f"{PASSWORD}=hush\n", "")
+    assert not {"zookeeper.connect", PASSWORD} & parse(broker(Mode.ZOOKEEPER, edited)).keys()
+    backup = parse(NodeProperties(Kind.BROKER, edited, BROKER_TEXT).original())
+    assert (backup.get("zookeeper.connect"), backup.get(PASSWORD)) == (ZOOKEEPER, None)
+
+
+def test_a_controller_with_an_empty_address_gets_that_of_the_plan_in_migration_mode():
+    text = controller(Mode.MIGRATION, f"{CONTROLLER_TEXT}zookeeper.connect=\n")
+    assert parse(text)["zookeeper.connect"] == ZOOKEEPER
+    by_hand = f"{CONTROLLER_TEXT}zookeeper.connect=\n{FLAG}=false\n"
+    text = in_mode(Mode.MIGRATION, Kind.CONTROLLER, by_hand, by_hand, CONTROLLER, ZOOKEEPER)
+    assert parse(text)["zookeeper.connect"] == ZOOKEEPER
