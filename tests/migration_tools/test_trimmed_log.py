@@ -1,5 +1,6 @@
 """Tests `migration status` and `run` with simulated brokers, after the controller has trimmed its log."""
 
+import re
 from functools import partial
 from itertools import chain, repeat
 from unittest import mock
@@ -30,6 +31,7 @@ from pykraft.testing.migration.stages import Stages
 from pykraft.testing.zookeeper_access import connected
 from pykraft.transport import BlockingConnection
 from tests.migration_tools.dual_write import DEADLINE_S, SNAPSHOTS, dry_run_of, idle_until_a_snapshot
+from tests.migration_tools.orchestrator.running_agents import poll_quickly
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -140,10 +142,9 @@ def test_a_broker_left_down_with_its_kraft_file_starts_in_migration_mode_first(m
 
 @pytest.mark.parametrize("revision", [pytest.param(agents.REVISION, marks=pytest.mark.nightly), 1])
 def test_agents_make_the_further_restart_and_old_ones_are_named(m, monkeypatch, revision):
-    nodes, lines = m._stages.nodes, []
+    nodes, lines, shown = m._stages.nodes, [], []
     monkeypatch.setattr(agents, "REVISION", revision)
-    for module in agents, runner:
-        monkeypatch.setattr(module, "POLL_INTERVAL_S", 0.1)
+    poll_quickly(monkeypatch)
 
     def new_cluster():
         connect = partial(connected, nodes.zookeeper)
@@ -155,11 +156,13 @@ def test_agents_make_the_further_restart_and_old_ones_are_named(m, monkeypatch, 
                 nursery.start_soon(agents.run_agent, own := new_cluster(), own.nodes[node_id], lines.append)
             never = runner.ApprovalScope.NEVER
             return await migrate(
-                cluster, GOAL, reporter=print, approver=runner.approve_all, scope=never, timeout_s=DEADLINE_S
+                cluster, GOAL, reporter=shown.append, approver=runner.approve_all, scope=never, timeout_s=DEADLINE_S
             )
 
     assert (trio.run(run).reached, nodes.restarts) == (True, {1: 2, 2: 2}), lines
     assert ("upgrade pykraft" in str(lines)) is (revision == 1)
+    numbers = [int(number) for number in re.findall(r"step (\d+) of", str(shown))]
+    assert numbers == sorted(numbers) != []
 
 
 @pytest.mark.parametrize("replicas", [[2, 1], [1, 2]], ids=["a leader", "a follower"])

@@ -7,8 +7,9 @@ until the cluster has reached its goal:
    findings that need running controllers, `config_check` compares a restarted broker's topic configs with the log, and
    `behaviour_check` compares the cluster with its baseline.
 2. Decide. `steps` has the table of phases, and returns the next step or the reasons to wait. `gates` says whether a
-   node may be stopped, and `rollback_risks` what a rollback could lose. `waits` has the text of each reason, `advice`
-   adds the likely cause of a long wait, and `progress` prints both.
+   node may be stopped, `cluster_files` whether it would start with its new file, and `rollback_risks` what a rollback
+   could lose. `waits` has the text of each reason, `advice` adds the likely cause of a long wait, and `progress`
+   prints both.
 3. Act. `executor` carries out the step. `node_properties` rewrites a node's server.properties, and `managed_node` runs
    the plan's commands for it. With `agents`, a process on each node's host does that instead. `leaderships` then gives
    a restarted broker its partitions back.

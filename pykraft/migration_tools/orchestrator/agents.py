@@ -7,12 +7,13 @@ that holds the lock is the orchestrator.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from types import MappingProxyType
 from typing import Final
 
 import trio
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
@@ -29,7 +30,15 @@ from pykraft.migration_tools.orchestrator.managed_node import ChangeError, Comma
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
 from pykraft.migration_tools.orchestrator.runner import Outcome, Reporter, Runner, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
-from pykraft.migration_tools.orchestrator.steps import GOALS, Action, Step
+from pykraft.migration_tools.orchestrator.steps import (
+    GOALS,
+    Action,
+    Phase,
+    Step,
+    can_refuse_for_files,
+    file_problems_ahead,
+)
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
 from pykraft.migration_tools.setting_readers import SECRET
 from pykraft.migration_tools.tasks import background_tasks
@@ -46,19 +55,36 @@ STALE_REQUEST: Final = "the agent was away when the change was requested, so the
 class Agent:
     """Reports the state of one node and applies its changes."""
 
-    def __init__(self, node: ManagedNode, zookeeper: str, reporter: Reporter = lambda _: None) -> None:
-        """Create the agent of `node`. `zookeeper` is the zookeeper.connect to put into the node's settings."""
+    def __init__(
+        self,
+        node: ManagedNode,
+        zookeeper: str,
+        reporter: Reporter = lambda _: None,
+        step_failure: Callable[[], str] = str,
+    ) -> None:
+        """Create the agent of `node`. `zookeeper` is the zookeeper.connect to put into the node's settings.
+
+        `step_failure` returns the error of the last step that this process has tried as the orchestrator, if any.
+        """
         self._node, self._zookeeper, self._reporter = node, zookeeper, reporter
+        self._step_failure = step_failure
         self._failure: str | None = None
         self._tried_s = 0.0
         self._has_reported = False
         self._connections = -1
 
     async def serve(self, port: ZooKeeperPort) -> None:
-        """Run until cancelled, through ZooKeeper outages. Raises FormatVersionError."""
+        """Run until cancelled, also while ZooKeeper is down or no command can be started. Raises FormatVersionError."""
+        problem = ""
         while True:
-            with suppress(ZooKeeperError):
-                await self._serve_once(port)
+            try:
+                with suppress(ZooKeeperError):
+                    await self._serve_once(port)
+                problem = ""
+            except OSError as error:
+                if str(error) != problem:
+                    self._reporter(f"{self._node} cannot be checked: {error}")
+                problem = str(error)
             await trio.sleep(POLL_INTERVAL_S)
 
     async def _serve_once(self, port: ZooKeeperPort) -> None:
@@ -76,7 +102,8 @@ class Agent:
             self._tried_s = state.changed_s
             self._failure = STALE_REQUEST if was_away and runs else await self._change(settings, state)
             settings, runs, znode = self._node.settings(), await self._node.runs(), await get_data(port, path)
-        report = AgentReport(settings.without_secrets(), runs, self._failure, self._tried_s, REVISION)
+        step_failure = self._step_failure() or UNSET
+        report = AgentReport(settings.without_secrets(), runs, self._failure, self._tried_s, REVISION, step_failure)
         content = znodes.encode(report)
         if self._has_reported and znode is not None and znode.data == content:
             return
@@ -106,19 +133,31 @@ class AgentsCluster(PlannedCluster):
     """
 
     own: ManagedNode | None = None
+    step_failure = ""
+    """The error of the last step that this process has tried as the orchestrator, or an empty string."""
     _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
-        """Read the cluster's state, with a warning if an old agent could leave out the restart of unchecked brokers."""
+        """Read the cluster's state, with warnings about what an old agent would get wrong as the orchestrator."""
         state = await super().poll(forward=forward, acquire_lock=acquire_lock)
-        old = [id_ for id_, report in self._last_reports.items() if report.revision < znodes.DISCARDS_LOGS_SINCE]
-        if not (old and state.unchecked_brokers):
-            return state
-        warning = (
-            f"the agent of node {some(old)} is older than pykraft 0.13. If it leads the migration, it leaves out the"
-            " further restart in migration mode, which can lose messages or logins: upgrade pykraft there first"
-        )
-        return replace(state, warnings=[*state.warnings, warning])
+        if state.lock_owner is not None:
+            self.step_failure = ""
+        warnings = []
+        if state.unchecked_brokers and (old := self._agents_before(znodes.DISCARDS_LOGS_SINCE)):
+            warnings.append(
+                f"the agent of node {some(old)} is older than pykraft 0.13. If it leads the migration, it leaves out"
+                " the further restart in migration mode, which can lose messages or logins: upgrade pykraft there first"
+            )
+        misjudged = [id_ for id_, settings in self.settings.items() if settings.is_kraft_broker_with_flag]
+        if misjudged and (old := self._agents_before(znodes.CHECKS_FILES_SINCE)):
+            warnings.append(
+                f"the agent of node {some(old)} is older than pykraft 0.15. If it leads the migration, it misjudges the"
+                f" mode of broker {some(misjudged)}, and waits for ever: upgrade pykraft there"
+            )
+        return replace(state, warnings=[*state.warnings, *warnings])
+
+    def _agents_before(self, revision: int) -> list[int]:
+        return [node_id for node_id, report in self._last_reports.items() if report.revision < revision]
 
     async def _poll_nodes(self) -> dict[int, bool]:
         reports = self._last_reports = await self.reports()
@@ -160,6 +199,39 @@ class AgentsCluster(PlannedCluster):
             if report.failure is not None and node_id == self.lock.state.node_id
         ]
 
+    def step_failures(self) -> list[str]:
+        """Return the error, if any, that the leading agent reported for its last step at the last poll."""
+        return [
+            f"the agent of node {node_id} leads, and its last step failed: {report.step_failure}"
+            for node_id, report in self._last_reports.items()
+            if report.step_failure
+        ]
+
+    def file_problems(self, node: NodeState, mode: Mode) -> list[Reason]:
+        """Return the reasons against a node's file for `mode`, and ask for the upgrade of an agent that misreads it."""
+        problems = super().file_problems(node, mode)
+        with suppress(SettingsError):  # The run reports a file that cannot be rewritten.
+            is_old = node.node_id in self._agents_before(znodes.CHECKS_FILES_SINCE)
+            if is_old and self.files.needs_agent_of_revision_3(node.node_id, mode):
+                problems.append(Wait.OLD_AGENT(node=node))
+        return problems
+
+    async def has_old_agent(self) -> bool:
+        """Return whether all nodes have agents, of which one would not check the nodes' new files as their leader."""
+        with suppress(NodeRequestError):
+            return any(report.revision < znodes.CHECKS_FILES_SINCE for report in (await self.reports()).values())
+        return False
+
+    def refusals_for_old_agents(self, state: ClusterState, phases: Sequence[Phase]) -> tuple[Reason, ...]:
+        """Return the problems of files for which the agents must lose their goal, since an old one would ignore them.
+
+        The agents keep the goal of a rollback until ZooKeeper has taken over.
+        """
+        is_takeover_due = state.is_claimed and not can_refuse_for_files(state, phases)
+        if is_takeover_due or not self._agents_before(znodes.CHECKS_FILES_SINCE):
+            return ()
+        return file_problems_ahead(state, phases)
+
     def too_old_for(self, step: Step) -> str | None:
         """Return an error message if the target node's agent is too old to execute `step`, otherwise None."""
         node = step.node
@@ -178,6 +250,15 @@ class AgentsExecutor(Executor):
     """Changes a node by writing a request to ZooKeeper, which the agent on that node's host reads and applies."""
 
     _cluster: AgentsCluster
+
+    async def execute(self, step: Step) -> None:
+        """Execute a step, and keep its error for the report that the operator's command reads."""
+        try:
+            await super().execute(step)
+        except PykraftError as error:
+            self._cluster.step_failure = str(error)
+            raise
+        self._cluster.step_failure = ""
 
     async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
         if (reason := self._cluster.too_old_for(step)) is not None:
@@ -222,7 +303,7 @@ async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter
     executor = AgentsExecutor(cluster)
     async with cluster.opened(), background_tasks() as nursery:
         port = await cluster.connected()
-        nursery.start_soon(Agent(own, cluster.plan.zookeeper, reporter).serve, port)
+        nursery.start_soon(Agent(own, cluster.plan.zookeeper, reporter, lambda: cluster.step_failure).serve, port)
         while True:
             try:
                 await _follow_goal(cluster, executor, port, reporter)
@@ -260,6 +341,7 @@ async def _follow_goal(
         except (ChangeError, SettingsError) as error:
             reporter(f"{error}; retrying in {RETRY_S:g} s")
             await trio.sleep(RETRY_S)
+    cluster.step_failure = ""
     if result is not None:  # A refused rollback ends the goal too.
         await update_state(port, reached=state.goal)
 

@@ -16,7 +16,9 @@ from pykraft.common import real_time
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
+from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration.preconditions import has_metadata
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.behaviour.observer import Logins
 from pykraft.migration_tools.codes import Code
@@ -59,6 +61,7 @@ from pykraft.migration_tools.orchestrator.steps import (
     is_new,
     next_step,
 )
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.preflight import check_zookeeper
 from pykraft.migration_tools.status import StatusFacts, has_taken_over
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts, with_hazards
@@ -108,6 +111,7 @@ class PlannedCluster:
         self.settings: dict[int, NodeProperties] = {}
         self._runs: dict[int, bool] = {}
         self._live = ONLY_FILES
+        self._metadata_version: MetadataVersion | None = None
         self._znode_acls: Mapping[str, ZkAcls] = {}
         self._client = _from_file(plan, directory, "command_config", lambda config: config)
         self.security = _from_file(plan, directory, "command_config", ClientSecurity.of_client)
@@ -345,6 +349,7 @@ class PlannedCluster:
                 zookeeper = await survey.zookeeper_facts(
                     port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S, read_stored=self.read_stored
                 )
+        self._metadata_version = status.image.metadata_version if status and has_metadata(status.image) else None
         self.partitions = await self._read_partitions(port, status)
         blockers, warnings = list[str](), list[str]()
         # The preflight and the comparison read all of ZooKeeper, so they are not repeated while a broker restarts.
@@ -378,6 +383,7 @@ class PlannedCluster:
             reversible_s=left_s,
             without_backup=[] if forward else self._without_backup(),
             isr_leaders={each.leader for each in self.partitions if len(each.isr) < len(each.replicas)},
+            file_problems=self.file_problems,
             accepts=self.acceptances.accepts,
         )
         if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
@@ -427,15 +433,21 @@ class PlannedCluster:
         """Refresh the settings of all nodes, and return whether each node runs."""
         self.settings = {node_id: node.settings() for node_id, node in self.nodes.items()}
         runs: dict[int, bool] = {}
+        errors: list[OSError] = []
         limiter = trio.CapacityLimiter(CONCURRENT_CHECKS_MAX)
 
         async def check(node: ManagedNode) -> None:
             async with limiter:
-                runs[node.node_id] = await node.runs()
+                try:
+                    runs[node.node_id] = await node.runs()
+                except OSError as error:  # The nursery would wrap it in a group, which counts as a defect.
+                    errors.append(error)
 
         async with trio.open_nursery() as nursery:
             for node in self.nodes.values():
                 nursery.start_soon(check, node)
+        if errors:
+            raise errors[0]
         return runs
 
     @property
@@ -523,6 +535,15 @@ class PlannedCluster:
     def text_for(self, node_id: int, mode: Mode) -> str:
         """Return the text of a node's server.properties, rewritten for `mode`. Raises SettingsError."""
         return self.files.text_for(node_id, mode)
+
+    def file_problems(self, node: NodeState, mode: Mode) -> list[Reason]:
+        """Return the reasons why a node would not start with its file for `mode`, unless the plan accepts them."""
+        files = self.files
+        return [
+            Wait.REJECTED_FILE(node=node, mode=mode.label, finding=str(each), where=files.sources(node.node_id))
+            for each in files.start_blockers(node.node_id, mode, self._metadata_version)
+            if not self.acceptances.accepts(each.id)
+        ]
 
     @property
     def files(self) -> ClusterFiles:

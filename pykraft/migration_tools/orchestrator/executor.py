@@ -88,6 +88,8 @@ class Executor:
         assert node is not None
         assert state is not None
         assert log is not None
+        if problems := self._cluster.file_problems(node, step.mode):  # `fetch` may have brought another file.
+            raise ChangeError("\n".join(problems))
         last = await begun_change(port, step, self._cluster.lock.state.last, self._cluster.partitions)
         if step.discards_log and state.status is not None and (broker := state.status.image.brokers.get(node.node_id)):
             last = msgspec.structs.replace(last, epoch_before=broker.epoch)

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from pykraft.common.terminal import one_line
-from pykraft.common.wording import some
+from pykraft.common.wording import counted, some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import blockers, finding_id, shortened
 from pykraft.migration_tools.next_steps import repair_by_hand
@@ -85,7 +85,7 @@ def missing_problems(state: ClusterState, *, forward: bool = False) -> tuple[Rea
     if_older = "" if forward else ROLLBACK_OF_OLDER_LOG
     return (
         Wait.ZOOKEEPER_LACKS(
-            count=len(state.missing),
+            changes=counted(len(state.missing), "change"),
             subjects=subjects,
             values=values,
             if_older=if_older,

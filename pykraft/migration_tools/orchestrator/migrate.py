@@ -48,14 +48,17 @@ from pykraft.migration_tools.orchestrator.steps import (
     warnings,
 )
 from pykraft.migration_tools.orchestrator.waits import Wait
+from pykraft.migration_tools.orchestrator.znodes import SharedState
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.port import ZooKeeperPort
 
 LOOK_INTERVAL_S: Final = 15.0
 """The interval at which the CLI polls the cluster while agents do the work, to show what they are waiting for."""
 REFUSED_BY_AGENTS: Final = (
     "the agents have refused the goal: check their output, and restart them if you have edited the plan"
 )
+_ABOUT_TO_STEP: Final = "the agents are about to take the next step"
 
 
 def load_cluster(path: Path) -> PlannedCluster:
@@ -103,8 +106,12 @@ async def migrate(
 async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float) -> Outcome:
     """Give the agents a goal and wait until they have reached it. Retrying a failed change is no progress."""
     port, phases = await cluster.connected(), GOALS[goal]
+    progress.phase = phases[0].name
+    if await cluster.has_old_agent() and (step := await _look(cluster, phases, progress)).action is Action.REFUSE:
+        return await _withdraw(port, goal, step, progress)
     await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
-    progress.phase, changed_s, since_s, looked_s = phases[0].name, None, trio.current_time(), -math.inf
+    changed_s, since_s, looked_s = None, trio.current_time(), -math.inf
+    errors: Sequence[str] = ()
     trend = BacklogTrend(timeout_s)
     failing: tuple[int, Mode] | None = None
     while trio.current_time() - since_s < timeout_s:
@@ -125,6 +132,8 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
             progress.begin()
         if is_news or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
             step, looked_s = await _look(cluster, phases, progress), trio.current_time()
+            if step.action is Action.REFUSE and await cluster.has_old_agent():
+                return await _withdraw(port, goal, step, progress)
             step = trend.advised(step, looked_s)
             if failing is None and state.node_id is not None and cluster.failures():
                 failing, since_s = (state.node_id, state.mode), looked_s
@@ -136,16 +145,22 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
             if is_held and step.action in (Action.CHANGE, Action.DONE) and (changed := await _differences(cluster)):
                 progress.report(describe_differences(changed))
                 return Outcome.DIFFERS
-            if state.node_id is not None:
-                changing = f"the agent of node {state.node_id} is changing it to {state.mode.label} mode"
-                progress.wait(cluster.failures() or [changing])
-            elif is_late and (reason := cluster.too_old_for(step)) is not None:
-                progress.wait([reason])
-            else:
-                progress.wait(_reasons(step, is_late=is_late))
+            progress.wait(_reasons(cluster, state, step, is_late=is_late))
+            errors = _reasons(cluster, state, step, is_late=True)
         await trio.sleep(POLL_INTERVAL_S)
-    progress.report(f"the agents made no progress for {timeout_s:g} s: check their output. They keep trying")
+    if not errors or errors == [_ABOUT_TO_STEP]:
+        errors = ["this command sees no reason why the agents wait: check their output"]
+    for error in errors:
+        progress.report(f"ERROR: {error}")
+    progress.report(f"the agents made no progress for {timeout_s:g} s: resolve each ERROR above. They keep trying")
     return Outcome.TIMED_OUT
+
+
+async def _withdraw(port: ZooKeeperPort, goal: str, step: Step, progress: Progress) -> Outcome:
+    """Record a goal as refused, as the leading agent would. That also ends the agents' work on any other goal."""
+    await update_state(port, goal=goal, reached=goal, request=secrets.token_hex(8))
+    progress.report("\n".join(step.reasons))
+    return Outcome.REFUSED
 
 
 async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress) -> Step:
@@ -157,7 +172,11 @@ async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progr
     step, left = next_step(state, phases), len(changes_left(state, phases))
     progress.warn(warnings(state, phases))
     progress.total = max(progress.total, left)
-    progress.phase, progress.number = step.phase, progress.total - left + (step.node is not None)
+    # A further restart stays among the changes that are left until its broker is back.
+    progress.number = max(progress.number, progress.total - left + (step.node is not None))
+    progress.phase = step.phase
+    if refusals := cluster.refusals_for_old_agents(state, phases):
+        return Step(Action.REFUSE, step.phase, reasons=refusals)
     return step
 
 
@@ -169,7 +188,13 @@ async def _differences(cluster: AgentsCluster) -> list[Finding]:
         return []
 
 
-def _reasons(step: Step, *, is_late: bool) -> Sequence[str]:
+def _reasons(cluster: AgentsCluster, shared: SharedState, step: Step, *, is_late: bool) -> Sequence[str]:
+    """Return what the agents are doing or waiting for. If that `is_late`, the reasons come with their advice."""
+    if shared.node_id is not None:
+        changing = f"the agent of node {shared.node_id} is changing it to {shared.mode.label} mode"
+        return cluster.failures() or [*(step.reasons if is_late else ()), changing]
+    if is_late and (reason := cluster.too_old_for(step)) is not None:
+        return [reason]
     if step.no_effect is not None and step.node is not None:
         return [step.no_effect if is_late else awaited(step.node)]
-    return (step.all_reasons if is_late else step.reasons) or ["the agents are about to take the next step"]
+    return (step.all_reasons if is_late else step.reasons) or cluster.step_failures() or [_ABOUT_TO_STEP]

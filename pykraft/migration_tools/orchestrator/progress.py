@@ -12,7 +12,7 @@ import trio
 SIGN_OF_LIFE_S: Final = 30.0
 """The interval between progress lines during a wait. For long waits it grows to a tenth of the time waited."""
 _FURTHER_FINDINGS: Final = re.compile(r"[\d,]+ further findings?")
-_CATCH_UP: Final = re.compile(r"(?<=partitions: )(?s:.*)|\d+(?= (partitions|records|changes))")
+_CATCH_UP: Final = re.compile(r"(?<=partitions: )(?s:.*)|\d+(?= (partitions|records))|[\d,]+ changes?\b")
 
 Reporter: TypeAlias = Callable[[str], None]
 """Receives progress messages."""

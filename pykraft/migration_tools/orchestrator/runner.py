@@ -35,6 +35,7 @@ from pykraft.migration_tools.orchestrator.steps import (
     Step,
     awaited,
     changes_left,
+    file_problems_ahead,
     next_step,
     warnings,
 )
@@ -144,6 +145,9 @@ async def dry_run(cluster: PlannedCluster, phases: Sequence[Phase]) -> DryRun:
     if step.no_effect is not None:
         found.append(step.no_effect)
     reasons = step.all_reasons
+    # The preflight's blockers can include the findings about these files.
+    later = [each for each in file_problems_ahead(state, phases) if each.values.get("finding") not in state.blockers]
+    reasons += [each for each in later if each not in reasons]
     if step.action is Action.UNREGISTER:
         found.append(f"the run will {_unregistering(step)}")
     is_first = phases is not ROLLBACK and all(node.mode is Mode.ZOOKEEPER for node in state.nodes)

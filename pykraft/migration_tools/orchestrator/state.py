@@ -105,6 +105,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a rollback has yet to compare the log with ZooKeeper, and cannot read the log."""
     following: Following = msgspec.field(default_factory=Following)
     """The result of checking whether the brokers follow the active controller."""
+    file_problems: Callable[[NodeState, Mode], Sequence[Reason]] = lambda _node, _mode: ()
+    """Returns the reasons why a node must not get its file for a mode."""
     accepts: Callable[[str], bool] = lambda _: False
     """Tells whether the plan accepts an id. The other fields leave out accepted partitions and writes."""
 
@@ -119,6 +121,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def has_begun_finalizing(self) -> bool:
         return self.is_final or any(node.mode is Mode.KRAFT for node in self.controllers)
+
+    @property
+    def has_kraft_broker(self) -> bool:
+        return any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in self.nodes)
 
     @property
     def is_dual_write(self) -> bool:

@@ -33,7 +33,14 @@ from pykraft.migration_tools.orchestrator.gates import (
     wrong_log_problems,
 )
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, died, is_down, without_effect
+from pykraft.migration_tools.orchestrator.state import (
+    ClusterState,
+    NodeState,
+    died,
+    has_stopped_voter,
+    is_down,
+    without_effect,
+)
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.status import UNKNOWN_EPOCH, StageName, StageState, may_miss_a_voter, reassigning, stages
 
@@ -197,8 +204,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     stops_a_node = step.action is Action.CHANGE and step.node is not None and step.node.runs
     if stops_a_node or (step.action is Action.DONE and BEGIN_DUAL_WRITE in phases):
         found += unchecked_warnings(state, step.node)
-    has_kraft_broker = any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in state.nodes)
-    if stops_a_node and step.node is not None and step.phase == LAST_REVERSIBLE and not has_kraft_broker:
+    if stops_a_node and step.node is not None and step.phase == LAST_REVERSIBLE and not state.has_kraft_broker:
         found += idle_warnings(state, step.node)
     return [*found, *membership.rollback_warnings(state)] if phases is ROLLBACK else found
 
@@ -221,6 +227,33 @@ def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
     if phases is not ROLLBACK and (reasons := wrong_log_problems(state)):
         phase = next((phase for phase, _ in changes_left(state, phases)), phases[-1])
         return Step(Action.WAIT, phase.name, reasons=reasons)
+    step = _next_with_any_file(state, phases)
+    is_change = step.action is Action.CHANGE
+    if is_change and step.node is not None and (reasons := tuple(state.file_problems(step.node, step.mode))):
+        return Step(Action.WAIT, step.phase, reasons=reasons)
+    return step
+
+
+def file_problems_ahead(state: ClusterState, phases: Sequence[Phase]) -> tuple[Reason, ...]:
+    """Return the reasons against the files that the nodes have yet to get until the end of `phases`."""
+    changes = changes_left(state, phases)
+    return tuple(dict.fromkeys(reason for phase, node in changes for reason in state.file_problems(node, phase.mode)))
+
+
+def can_refuse_for_files(state: ClusterState, phases: Sequence[Phase]) -> bool:
+    """Return whether a run may end now because of a file that a node gets later.
+
+    That is not so in a rollback that has stopped a controller, or whose cluster has none. ZooKeeper takes over first.
+    """
+    if phases is not ROLLBACK:
+        return True
+    # A rollback stops no controller while a broker is in KRaft mode.
+    has_begun_takeover = has_stopped_voter(state.nodes, state.status) and not state.has_kraft_broker
+    return not (state.has_no_controller or has_begun_takeover)
+
+
+def _next_with_any_file(state: ClusterState, phases: Sequence[Phase]) -> Step:
+    """Return the next step, without checking the file that its node would get."""
     if (unfinished := _unfinished_change(state, phases)) is not None:
         return _with_advice(state, _resume(state, phases, *unfinished))
     step = _for_other_nodes(state, phases) or _next_in_order(state, phases)
@@ -239,6 +272,8 @@ def _for_other_nodes(state: ClusterState, phases: Sequence[Phase]) -> Step | Non
         # A node that does not start with its new settings gets the former ones first.
         is_failed = any(node.is_starting and not node.runs for node in state.nodes)
         refusals = () if is_failed else tuple(membership.rollback_refusals(state))
+        if not is_failed and not state.without_backup and can_refuse_for_files(state, phases):
+            refusals += file_problems_ahead(state, phases)
     else:
         refusals = tuple(membership.forward_refusals(state, finalizes=phases[-1] is FINALIZE))
     if refusals:
@@ -317,8 +352,9 @@ def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Ph
         if not node.is_due and not (node.is_starting and without_effect(state, node)):
             continue
         is_in_zookeeper = state.zookeeper is not None and node.node_id in state.zookeeper.brokers
-        if phases is ROLLBACK and state.has_no_controller and is_in_zookeeper and node.mode is not Mode.KRAFT:
-            continue  # The broker runs and does not need the quorum. A controller for the cluster comes first.
+        can_wait = phases is ROLLBACK and state.has_no_controller and node.mode is not Mode.KRAFT
+        if can_wait and (is_in_zookeeper or state.file_problems(node, node.mode)):
+            continue  # The broker runs without the quorum, or cannot start. A controller for the cluster comes first.
         is_unchecked = node.node_id in state.unchecked_brokers or node.epoch_before is not None
         if is_unchecked and phases is not ROLLBACK and node.mode is not Mode.ZOOKEEPER:
             return DISCARD_LOG, node

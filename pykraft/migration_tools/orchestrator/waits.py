@@ -119,6 +119,16 @@ class Wait(Enum):
         "{node} is not running after its restart in {mode} mode{error}",
         "its log says why, unless `check` fails while a node starts. Remove the cause and run again, or roll back",
     )
+    REJECTED_FILE = _Row(
+        "{node} would not start in {mode} mode with its new file: {finding}",
+        "correct {where}, and run again. If the node gets the setting from --override, add the id to `accept` at the"
+        " top of the plan",
+    )
+    OLD_AGENT = _Row(
+        "the agent of {node} is older than pykraft 0.15, and would misjudge the node's mode or write other zookeeper.*"
+        " settings",
+        "upgrade pykraft there, restart the agent, and run again",
+    )
     OLD_MODE = _Row(
         "{node} still runs in {mode} mode: its `restart` command has not given it the new file",
         "correct that command, and run again",
@@ -267,7 +277,7 @@ class Wait(Enum):
         code=Code.DUAL_WRITE_STOPPED,
     )
     ZOOKEEPER_LACKS = _Row(
-        "ZooKeeper lacks {count} changes from the metadata log, which a rollback would lose, or another program has"
+        "ZooKeeper lacks {changes} from the metadata log, which a rollback would lose, or another program has"
         " written these znodes, or a broker cannot read them: {subjects}{values}",
         "to keep a value that is in ZooKeeper, first repeat that change through the Admin API. Set missing SCRAM"
         f" credentials again in the same way. {IF_WRITES_ARE_REJECTED}{{repairs}}. For what is left, a newly elected"

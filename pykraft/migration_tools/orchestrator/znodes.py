@@ -18,10 +18,13 @@ from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, Nod
 from pykraft.zookeeper.znodes import ZnodeError
 
 FORMAT_VERSION: Final = 1
-REVISION: Final = 2
+REVISION: Final = 3
 """The capability level that this release's agents report. Agents of revision 0 cannot repeat a restart."""
 DISCARDS_LOGS_SINCE: Final = 2
 """As the orchestrator, an agent of an earlier revision does not let unchecked brokers discard their metadata logs."""
+CHECKS_FILES_SINCE: Final = 3
+"""An agent of an earlier revision misreads some files that operators have written. As the orchestrator, it also
+restarts a node without checking that Kafka accepts the new file."""
 ROOT: Final = "/pykraft-migration"
 LOCK: Final = f"{ROOT}/conductor"
 REPORTS: Final = f"{ROOT}/nodes"
@@ -92,7 +95,7 @@ class AgentReport(msgspec.Struct, frozen=True):
     """The state of a node, without secrets, as its agent publishes it under /pykraft-migration/nodes.
 
     `failure` is the error of the agent's last restart or stop attempt. `tried_s` identifies that attempt by its
-    `SharedState.changed_s`.
+    `SharedState.changed_s`. `step_failure` is set while the agent is the orchestrator and its last step has failed.
     """
 
     settings: NodeProperties
@@ -100,6 +103,7 @@ class AgentReport(msgspec.Struct, frozen=True):
     failure: str | None = None
     tried_s: float = 0.0
     revision: int = 0
+    step_failure: str | msgspec.UnsetType = msgspec.UNSET
 
 
 def report_path(node_id: int) -> str:

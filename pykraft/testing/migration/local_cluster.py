@@ -20,10 +20,10 @@ from pykraft.migration_tools.findings import Finding
 from pykraft.migration_tools.orchestrator import checks
 from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.node_properties import Kind
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
 from pykraft.migration_tools.orchestrator.steps import Action, Step
-from pykraft.migration_tools.orchestrator.waits import Wait
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.status import StatusFacts
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.advice import step_for_test
@@ -41,7 +41,7 @@ _OWN_THREADS: Final = ("pykraft controller", "simulated-brokers", "zookeeper-con
 class LocalCluster(PlannedCluster):
     """Lets the migration orchestrator operate on `LocalNodes`.
 
-    Preflight checks are skipped, since they would only examine the settings generated for the local nodes.
+    The checks of the files are skipped: the local nodes' settings are generated, or wrong on a test's purpose.
     """
 
     is_compared = False
@@ -59,6 +59,9 @@ class LocalCluster(PlannedCluster):
 
     async def _recheck(self, status: StatusFacts | None) -> tuple[list[str], list[str]]:
         return [], []
+
+    def file_problems(self, node: NodeState, mode: Mode) -> list[Reason]:
+        return []
 
     async def review(self, occasion: Occasion) -> list[Finding]:
         return await super().review(occasion) if self.is_compared else []

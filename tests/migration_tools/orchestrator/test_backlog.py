@@ -45,6 +45,12 @@ class LaggingCluster:
     def worded(self, step):
         return step
 
+    async def has_old_agent(self):
+        return False
+
+    def refusals_for_old_agents(self, state, phases):
+        return ()
+
     def too_old_for(self, step):
         return None
 

@@ -1,7 +1,7 @@
 """Tests that the commands end if a step keeps failing, and what they say then."""
 
+import errno
 import math
-from functools import partial
 from unittest import mock
 
 import pytest
@@ -10,13 +10,12 @@ import trio
 from pykraft.cli.main import parse
 from pykraft.cli.migration import run as command
 from pykraft.common.polling import async_poll
-from pykraft.migration_tools.orchestrator import agents, migrate, runner
-from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError
-from pykraft.migration_tools.tasks import background_tasks
+from pykraft.migration_tools.orchestrator import agents
+from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError, ManagedNode
 from pykraft.testing.migration.stages import Stages
-from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.migration_tools.dual_write import DEADLINE_S
+from tests.migration_tools.orchestrator.running_agents import poll_quickly, with_agents
 
 pytestmark = pytest.mark.integration
 
@@ -53,28 +52,8 @@ def test_a_rollback_that_may_not_release_zookeeper_times_out_and_says_that_no_co
 @pytest.fixture
 def nodes(migrated, monkeypatch):
     """Simulated nodes in dual write, whose agents poll and retry quickly."""
-    for module in agents, runner, migrate:
-        monkeypatch.setattr(module, "POLL_INTERVAL_S", 0.1)
-    monkeypatch.setattr(agents, "RETRY_S", 0)
+    poll_quickly(monkeypatch)
     return migrated("dual-write")._stages.nodes
-
-
-def with_agents(nodes, use):
-    """Run an agent for each node, and meanwhile call `use` with a function that asks them for KRaft-mode brokers."""
-
-    def new_cluster():
-        connect = partial(connected, nodes.zookeeper)
-        return agents.AgentsCluster(nodes.plan, nodes.directory, connect, execute=nodes.execute)
-
-    async def run():
-        async with background_tasks() as nursery, new_cluster().opened() as cluster:
-            for node_id in cluster.nodes:
-                nursery.start_soon(agents.run_agent, own := new_cluster(), own.nodes[node_id], print)
-            options = {"reporter": print, "approver": runner.approve_all, "scope": runner.ApprovalScope.NEVER}
-            with trio.fail_after(DEADLINE_S):
-                await use(partial(migrate.migrate, cluster, "kraft-brokers", **options))
-
-    trio.run(run)
 
 
 def test_the_run_times_out_while_the_agents_keep_retrying_a_failed_restart(nodes):
@@ -115,3 +94,51 @@ def test_an_agent_keeps_running_if_a_restart_fails_just_when_the_goal_is_set_aga
 
     monkeypatch.setattr(agents.AgentsExecutor, "_change", fail_at_the_next_goal)
     with_agents(nodes, use)
+
+
+def test_a_command_shows_the_error_of_a_step_that_the_leading_agent_keeps_trying(migrated, monkeypatch):
+    poll_quickly(monkeypatch)
+    m, lines = migrated("dual-write"), []
+    denial = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, "/controller", times=0))
+    m._stages.nodes.on_restart = lambda _: setattr(denial, "times", math.inf)
+
+    async def use(set_goal):
+        while not any("ERROR" in line and "NO_AUTH" in line for line in lines):
+            assert (await set_goal(timeout_s=2, reporter=lines.append)).outcome == "timed-out"
+
+    with_agents(m._stages.nodes, use, "back")
+    assert "resolve each ERROR above" in lines[-1]
+
+
+@pytest.fixture
+def check_errors(monkeypatch):
+    """A list of errors, of which each `check` command raises one instead of starting."""
+    errors = []
+
+    async def runs(node, runs=ManagedNode.runs):
+        if errors:
+            raise errors.pop()
+        return await runs(node)
+
+    monkeypatch.setattr(ManagedNode, "runs", runs)
+    return errors
+
+
+def test_a_run_polls_again_if_check_commands_cannot_be_started(nodes, check_errors):
+    check_errors += [OSError(errno.EAGAIN, "too many processes")] * 2
+    lines = []
+    assert Stages(nodes, poll_interval_s=0.1).run("dual-write", lines.append, DEADLINE_S).reached
+    assert any("too many processes" in line for line in lines)
+
+
+def test_agents_keep_running_if_check_commands_cannot_be_started(nodes, check_errors):
+    check_errors += [OSError(errno.EAGAIN, "too many processes")] * 2
+
+    async def use(set_goal):
+        assert await async_poll(has_failed, DEADLINE_S)
+        assert (await set_goal(timeout_s=DEADLINE_S)).reached
+
+    async def has_failed():
+        return not check_errors
+
+    with_agents(nodes, use, "dual-write")

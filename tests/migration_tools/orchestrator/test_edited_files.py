@@ -1,0 +1,239 @@
+"""Runs and rollbacks of simulated nodes whose properties files an operator has edited."""
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from pykraft.common.polling import async_poll
+from pykraft.migration_tools.orchestrator import agents
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.managed_node import ChangeError
+from pykraft.migration_tools.orchestrator.migrate import load_files, migrate
+from pykraft.migration_tools.orchestrator.node_properties import Mode
+from pykraft.migration_tools.orchestrator.runner import approve_all, dry_run
+from pykraft.migration_tools.orchestrator.steps import GOALS
+from pykraft.migration_tools.orchestrator.znodes import report_path
+from pykraft.testing.migration.nodes import edit_config
+from pykraft.testing.zookeeper_access import connected
+from tests.migration_tools.dual_write import DEADLINE_S
+from tests.migration_tools.orchestrator.running_agents import poll_quickly, with_agents
+
+pytestmark = pytest.mark.integration
+
+FLAG = "zookeeper.metadata.migration.enable"
+CONNECT = "zookeeper.connect"
+TIMEOUT = "zookeeper.connection.timeout.ms"
+IBP = "inter.broker.protocol.version"
+CONTROLLER = 3000
+NO_ADDRESS = "zookeeper-connect:broker-2.properties"
+
+
+class Operator:
+    """Edits the files of brokers 1 and 2, and runs the commands with all checks that real clusters get."""
+
+    def __init__(self, migration):
+        self.migration, self.nodes, self.lines = migration, migration._stages.nodes, []
+        self.plan, self.execute = self.nodes.plan, self.nodes.execute
+        self.nodes.restarts.clear()
+
+    def edit(self, node_id, settings, suffix=""):
+        edit_config(Path(f"{self.nodes.path(node_id)}{suffix}"), settings)
+
+    def _with_cluster(self, use, accept):
+        async def run():
+            connect = partial(connected, self.nodes.zookeeper)
+            cluster = PlannedCluster(
+                replace(self.plan, accept=accept), self.nodes.directory, connect, execute=self.execute
+            )
+            await load_files(cluster)
+            async with cluster.opened():
+                return await use(cluster)
+
+        return trio.run(run)
+
+    def dry_run(self, goal="back", accept=()):
+        return "\n".join(self._with_cluster(lambda cluster: dry_run(cluster, GOALS[goal]), accept).waiting_for)
+
+    def run(self, goal="back", accept=(), until=None):
+        """Return the outcome of a run, or None if it is interrupted because it has printed the text `until`."""
+
+        def report(line):
+            self.lines.append(line)
+            if until is not None and until in line:
+                raise KeyboardInterrupt
+
+        options = {"reporter": report, "approver": approve_all, "timeout_s": DEADLINE_S}
+        outcome = None
+        try:
+            outcome = self._with_cluster(lambda cluster: migrate(cluster, goal, **options), accept).outcome
+        except* KeyboardInterrupt:
+            pass
+        return outcome
+
+    def modes(self):
+        return [self.nodes.mode(broker) for broker in (1, 2)]
+
+    def has_zookeeper_controller(self):
+        return b'"brokerid":3000' not in self.migration.zookeeper.get("/controller")
+
+
+@pytest.fixture
+def operator_at(migrated, monkeypatch):
+    poll_quickly(monkeypatch)
+    return lambda stage: Operator(migrated(stage))
+
+
+@pytest.mark.parametrize(
+    "left",
+    [{FLAG: "false"}, {CONNECT: ""}, {FLAG: "true", CONNECT: "in-memory:2181"}],
+    ids=["the flag is false", "the address is empty", "the flag is true"],
+)
+def test_a_rollback_restores_the_zookeeper_settings_whatever_was_left_in_a_kraft_brokers_file(operator_at, left):
+    operator = operator_at("kraft-brokers")
+    operator.edit(1, {TIMEOUT: "23000"}, ".before-migration")
+    operator.edit(1, left)
+    assert operator.run() == "reached"
+    config = operator.nodes.config(1)
+    assert (config.get(CONNECT), config.get(TIMEOUT), config.get(FLAG)) == ("in-memory:2181", "23000", None)
+    assert operator.nodes.restarts[1] == 2
+
+
+@pytest.mark.parametrize(
+    ("backup", "id_"),
+    [
+        ({CONNECT: None}, NO_ADDRESS),
+        ({"controller.listener.names": "CONTROLLER"}, "controller-listener-names:broker-2.properties"),
+        ({IBP: "3.7"}, "metadata-version:broker-2.properties"),
+    ],
+)
+def test_a_rollback_is_refused_before_its_first_change_if_a_broker_would_not_start(operator_at, backup, id_):
+    operator = operator_at("kraft-brokers")
+    operator.edit(2, backup, ".before-migration")
+    assert all(each in operator.dry_run() for each in (f"id: {id_}", *backup, "broker-2.properties.before-migration"))
+    assert (operator.run(), operator.nodes.restarts) == ("refused", {})
+    assert operator.dry_run(accept=(id_,)) == ""
+
+
+def test_a_rollback_does_not_refuse_a_value_from_a_config_provider(operator_at):
+    operator = operator_at("dual-write")
+    operator.edit(2, {"config.providers": "env", CONNECT: "${env:ZOOKEEPER}", TIMEOUT: "${env:TIMEOUT}"})
+    assert operator.dry_run() == ""
+
+
+@pytest.mark.parametrize("is_quorum_lost", [False, True], ids=["after the controller's stop", "without a controller"])
+def test_zookeeper_takes_over_before_a_rollback_halts_at_the_broker_with_a_wrong_file(operator_at, is_quorum_lost):
+    operator = operator_at("dual-write")
+    if is_quorum_lost:
+        operator.nodes.operate("stop", CONTROLLER)
+    else:
+        assert operator.run(until="delete /controller") is None
+    operator.edit(2, {CONNECT: None})
+    assert NO_ADDRESS in operator.dry_run(accept=("log-unreadable",))
+    assert operator.run(accept=("log-unreadable",), until=NO_ADDRESS) is None
+    assert operator.has_zookeeper_controller()
+    assert (operator.nodes.runs(2), operator.nodes.restarts[2], operator.nodes.mode(2)) == (True, 0, Mode.MIGRATION)
+    operator.edit(2, {CONNECT: "in-memory:2181"})
+    assert (operator.run(), operator.modes()) == ("reached", [Mode.ZOOKEEPER] * 2)
+
+
+@pytest.mark.parametrize("suffix", ["", ".restart-due"], ids=["its restart has ended", "its restart has failed"])
+def test_a_rollback_names_the_file_of_a_broker_that_is_down_without_an_address(operator_at, suffix):
+    """Both the file and the backup lack the address, as after a rollback with pykraft 0.14.0."""
+    operator = operator_at("kraft-brokers")
+
+    async def restart_in_vain(command):
+        if command != "restart 2":
+            return await operator.nodes.execute(command)
+        await operator.nodes.execute("stop 2")
+        return 1 if suffix else 0
+
+    operator.execute = restart_in_vain
+    if suffix:
+        with pytest.raises(Exception, match="`restart 2` exited with code 1"):
+            operator.run()
+    else:
+        assert operator.run(until="broker 2 is not running") is None
+    for each in {"", suffix, ".before-migration"}:
+        operator.edit(2, {CONNECT: None}, each)
+    operator.execute = operator.nodes.execute
+    assert operator.run(until=NO_ADDRESS) is None
+    assert f"correct broker-2.properties{suffix}," in operator.lines[-1]
+    assert not operator.nodes.runs(2)
+    operator.edit(2, {CONNECT: "in-memory:2181"}, suffix)
+    assert (operator.run(), operator.modes()) == ("reached", [Mode.ZOOKEEPER] * 2)
+
+
+@pytest.mark.parametrize(
+    ("stage", "goal", "node_id", "settings", "code"),
+    [
+        ("dual-write", "kraft-brokers", 2, {"listener.security.protocol.map": "A:SSL"}, "listener-protocol-map"),
+        ("kraft-brokers", "finalized", CONTROLLER, {"num.io.threads": "0"}, "rejected-by-kafka"),
+    ],
+)
+def test_a_migration_stops_no_node_for_a_file_that_an_edit_has_broken(
+    operator_at, stage, goal, node_id, settings, code
+):
+    operator = operator_at(stage)
+    operator.edit(node_id, settings)
+    id_ = f"id: {code}:{operator.nodes.path(node_id).name}"
+    assert id_ in operator.dry_run(goal)
+    assert operator.run(goal, until=id_) is None
+    assert (operator.nodes.runs(node_id), operator.nodes.restarts[node_id]) == (True, 0)
+
+
+def test_a_broker_is_not_stopped_for_a_wrong_file_of_another_mode_that_fetch_has_brought(operator_at):
+    operator = operator_at("dual-write")
+    operator.plan = replace(operator.plan, brokers=replace(operator.plan.brokers, fetch="fetch {id}"))
+
+    async def execute(command):
+        return fetch(int(command[-1])) if command.startswith("fetch") else await operator.nodes.execute(command)
+
+    def fetch(broker):
+        path = operator.nodes.path(broker)
+        original = Path(f"{path}.before-migration").read_text()
+        Path(f"{path}.fetched").write_text(f"{original}listener.security.protocol.map=A:SSL\n")
+        return 0
+
+    operator.execute = execute
+    with pytest.raises(ChangeError, match="listener-protocol-map"):
+        operator.run("kraft-brokers")
+    assert operator.nodes.restarts == {}
+
+
+@pytest.mark.parametrize(
+    ("left", "backup", "reason"),
+    [
+        ({}, {}, None),
+        ({FLAG: "false"}, {}, "the agent of broker 2 is older"),
+        ({}, {CONNECT: None}, NO_ADDRESS),
+    ],
+    ids=["our files", "a file that it misreads", "a file that Kafka rejects"],
+)
+def test_old_agents_get_the_goal_of_a_rollback_only_if_they_would_write_the_right_files(
+    operator_at, monkeypatch, left, backup, reason
+):
+    operator, goals = operator_at("kraft-brokers"), []
+    monkeypatch.setattr(agents, "REVISION", 2)
+    operator.edit(2, left)
+    operator.edit(2, backup, ".before-migration")
+
+    def runner(_cluster, _executor, phases, new_runner=agents.Runner, **options):
+        goals.append(phases)
+        return new_runner(_cluster, _executor, phases, **options)
+
+    async def have_reported():
+        return all(report_path(each) in operator.nodes.zookeeper.tree.nodes for each in (1, 2, CONTROLLER))
+
+    async def use(set_goal):
+        assert await async_poll(have_reported, DEADLINE_S)
+        result = await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)
+        assert result.outcome == ("refused" if reason else "reached")
+
+    monkeypatch.setattr(agents, "Runner", runner)
+    with_agents(operator.nodes, use, "back")
+    if reason:
+        assert reason in operator.lines[-1]
+        assert (goals, operator.nodes.restarts) == ([], {})
