@@ -12,7 +12,7 @@ import org.apache.kafka.raft.QuorumConfig;
 /**
  * Reads each file that stdin names as a Kafka node does, and prints one JSON line for it: the properties, and either the
  * effective values or the reason for rejecting them. The arguments are the keys to print. Without arguments, a file
- * of any mode is only accepted or rejected, and a first line has Kafka's keys and those that are defaults of topics.
+ * of any mode gets its mode or is rejected, and a first line has Kafka's keys and those that are defaults of topics.
  */
 public class ConfigOracle {
     public static void main(String[] keys) throws Exception {
@@ -34,7 +34,7 @@ public class ConfigOracle {
                 Properties properties = Utils.loadProps(path);
                 result.put("properties", new HashMap<>(properties));
                 if (keys.length == 0) {
-                    KafkaConfig.fromProps(properties, false);
+                    result.put("mode", mode(KafkaConfig.fromProps(properties, false)));
                 } else if (properties.containsKey("process.roles")) {
                     result.put("values", values(KafkaConfig.fromProps(properties, false), keys));
                 }
@@ -43,6 +43,13 @@ public class ConfigOracle {
             }
             System.out.println("result " + json.writeValueAsString(result));
         }
+    }
+
+    /** Kafka.buildServer chooses the server by requiresZookeeper. Of KRaft's servers, only a controller migrates. */
+    static String mode(KafkaConfig config) throws Exception {
+        boolean isMigrating = (Boolean) call(config, "migrationEnabled");
+        if ((Boolean) call(config, "requiresZookeeper")) return isMigrating ? "MIGRATION" : "ZOOKEEPER";
+        return isMigrating && config.getList("process.roles").contains("controller") ? "MIGRATION" : "KRAFT";
     }
 
     static Map<String, Object> values(KafkaConfig config, String[] keys) throws Exception {
