@@ -8,6 +8,7 @@ from contextlib import suppress
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log.errors import CorruptLogError
 from pykraft.log_tools.reader import StoredLog, time_text
+from pykraft.log_tools.seek import first_batch
 
 logger = logging.getLogger(__name__)
 
@@ -39,8 +40,16 @@ def early_records_note(log: StoredLog, result: str, offset: int | None = None, *
     )
     return (
         f"{result} is complete only after the snapshot at {snapshot_point(log, offset)}. The earlier records, from"
-        f" offset {log.start_offset} on, {rest}"
+        f" {_first_point(log)} on, {rest}"
     )
+
+
+def _first_point(log: StoredLog) -> str:
+    """Return `offset N (TIME)` for the log's first record. A damaged or deleted batch has no time."""
+    with suppress(FileNotFoundError):
+        if (first := first_batch(log.segments[0])) is not None:
+            return f"offset {log.start_offset} ({time_text(first.max_timestamp_ms)})"
+    return f"offset {log.start_offset}"
 
 
 def note_early_records(log: StoredLog, result: str, offset: int | None = None, *, use: str = "") -> None:

@@ -146,7 +146,7 @@ def _entries(
     playback = Playback(source, Window() if is_early_offset else window, progress, is_whole=False)
     image, selector = playback.image, _Selector(selection, window)
     ends_early = is_early_offset
-    if image.offset >= window.first and playback.time_ms >= window.first_ms:
+    if window.has_begun(image.offset, playback.time_ms):
         if source.start_offset > image.offset and not image.is_blank:
             log.warning(
                 "the history begins after offset %d: the log has only a snapshot of earlier changes", image.offset
@@ -198,7 +198,7 @@ class _Selector:
             if step.time_ms >= first_ms and image.offset >= first:
                 for change in _selected(step, selection):
                     if change.broker in unseen_brokers and change.kind.startswith("broker-"):
-                        change.kind, change.old = FIRST_SEEN, None
+                        _forget_previous_state(change)
                     if change.offset >= first:
                         change.timestamp_ms = step.time_ms
                         yield change
@@ -210,6 +210,13 @@ class _Selector:
         if found is not None and partition not in (self.partitions or ()):
             self.partitions = found.partitions
         self.has_broker = self.has_broker or broker in brokers
+
+
+def _forget_previous_state(change: Change) -> None:
+    """Mark a broker's first change in a trimmed log. A fencing may be no change, since Kafka 4.0 repeats fencings."""
+    if change.kind == "broker-fenced":
+        change.text = f"Broker {change.broker}: ? → fenced"
+    change.kind, change.old = FIRST_SEEN, None
 
 
 def _require_subjects(

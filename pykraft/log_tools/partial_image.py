@@ -9,7 +9,7 @@ from pykraft.image.metadata_version import FEATURE_NAME, MINIMUM_VERSION, Metada
 from pykraft.image.model import Acl, ConfigResource, DelegationToken, PartitionRegistration, ResourceType, TopicImage
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.protocol.records.topic_record import TopicRecord
-from pykraft.protocol.uuids import ZERO_UUID
+from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 UNKNOWN: Final = -(2**40)
 """The placeholder for a broker id, an epoch, a feature level or a quota. An unknown list of brokers contains it."""
@@ -39,6 +39,8 @@ class PartialImage(MetadataImage):
         """For each partition, the offset at which its ISR and its assignment lose their last placeholder."""
         self.configs_known_from: dict[tuple[ConfigResource, str], int] = {}
         """For each config, the offset at which its placeholder is replaced."""
+        self.created_topic_ids: set[Uuid] = set()
+        """The ids of the topics that the replayed records have created."""
 
     @property
     def metadata_version(self) -> MetadataVersion:
@@ -52,6 +54,7 @@ class PartialImage(MetadataImage):
     def apply(self, record: Any, offset: int, epoch: int) -> None:
         """Replay a record. A new topic replaces a namesake whose deletion was missed for lack of its id."""
         if isinstance(record, TopicRecord):
+            self.created_topic_ids.add(record.topic_id)
             namesake = self.topics_by_name.get(record.name)
             if namesake is not None and namesake.id == ZERO_UUID:
                 del self.topics_by_name[record.name]

@@ -109,6 +109,10 @@ class Window(NamedTuple):
             return window._replace(last=early, last_ms=NEVER)
         return window
 
+    def has_begun(self, offset: int, time_ms: int) -> bool:
+        """Return whether a record is at or after the start of the window."""
+        return offset >= self.first and time_ms >= self.first_ms
+
     def batches(
         self, log: StoredLog, progress: Progress | None, start: BatchLocation | None, *, joined: bool = False
     ) -> Iterator[LoggedBatch]:

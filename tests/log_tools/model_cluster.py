@@ -110,12 +110,18 @@ class ModelCluster:
         self.controller.register(
             node,
             features=[Feature(FEATURE_NAME, 7, 27), Feature(ELR_VERSION, 0, 1)],
-            log_dirs=[directory_of(node)],
+            log_dirs=self.directories(node),
             previous_broker_epoch=old.epoch if old and broker.is_clean else -1,
         )
-        self.controller.heartbeat(node)
+        self.unfence(node)
         broker.runs, broker.is_clean = True, False
         self.publish()
+
+    def directories(self, node):
+        return [directory_of(node)]
+
+    def unfence(self, node):
+        self.controller.heartbeat(node)
 
     def stop(self, node, *, is_clean):
         if self.brokers[node].runs:

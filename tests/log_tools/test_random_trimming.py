@@ -6,16 +6,50 @@ from random import Random
 import pytest
 
 from pykraft import open_log
+from pykraft.controller.assign_replicas import assign_replicas_to_dirs
+from pykraft.protocol.messages import assign_replicas_to_dirs_request as assignment
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
+from tests.controller.cluster import directory_of
 from tests.log_tools.logs import Log, config
 from tests.log_tools.model_cluster import ModelCluster
-from tests.support.profile import seeds
+from tests.support.profile import NIGHTLY, seeds
 
 pytestmark = pytest.mark.integration
 BROKERS = [1, 2, 3, 4]
+LOSSES = {"unclean-election", "empty-leader"}
 LOST_SESSIONS = {"past-fencing", "flapping-broker"}
 MASS_FENCINGS = {"past-mass-fencing", "mass-fencing"}
+
+
+class ClusterWithDisks(ModelCluster):
+    """A cluster whose brokers have one or two log directories, and assign their replicas to them early or late."""
+
+    def __init__(self, draw):
+        self._disks = {node: [*range(draw.choice([1, 1, 2]))] for node in BROKERS}
+        super().__init__(draw, BROKERS, has_elr=draw.random() < 0.5, is_unclean=draw.random() < 0.7)
+
+    def directories(self, node):
+        return [directory_of(node, number) for number in self._disks[node]]
+
+    def replace_disk(self, node):
+        disks = self._disks[node]
+        disks[self.draw.randrange(len(disks))] = max(disks) + 1
+        self.brokers[node].is_clean = False
+
+    def unfence(self, node):
+        if self.draw.random() < 0.7:
+            self.assign_replicas(node)
+        super().unfence(node)
+
+    def assign_replicas(self, node):
+        own = self.directories(node)
+        for (topic_id, number), state in self.partitions().items():
+            if node in state.replicas and state.directory(node) not in own:
+                topics = [assignment.TopicData(topic_id, [assignment.PartitionData(number)])]
+                directories = [assignment.DirectoryData(self.draw.choice(own), topics)]
+                epoch = self.image.brokers[node].epoch
+                self.run(assign_replicas_to_dirs, assignment.AssignReplicasToDirsRequestData(node, epoch, directories))
 
 
 class Story:
@@ -23,7 +57,7 @@ class Story:
 
     def __init__(self, path, draw):
         self.draw, self.log = draw, Log(path, ())
-        self.model = ModelCluster(draw, BROKERS, has_elr=draw.random() < 0.5, is_unclean=draw.random() < 0.7)
+        self.model = ClusterWithDisks(draw)
         self.controller = self.model.controller
         self.segments, self.snapshots = [], []
         for name in "abc":
@@ -39,6 +73,10 @@ class Story:
         for _ in range(draw.randint(0, 10)):
             self.act()
         self.replace_topic("last")
+        # A replica that stays in a lost directory looks like a failed disk, once the registration is trimmed.
+        for node in (each for each in BROKERS if self.model.brokers[each].runs):
+            self.model.assign_replicas(node)
+        self.write()
 
     def write(self):
         if records := self.controller.log[self.log.offset + 1 :]:
@@ -59,13 +97,17 @@ class Story:
         node, key = draw.choice(BROKERS), draw.choice([*model.partitions()])
         running = [each for each in BROKERS if model.brokers[each].runs]
         actions = {"start": 6, "crash": 2, "pause": 1, "shut down": 1, "replicate": 3, "lag": 2, "elect": 2}
-        actions |= {"reassign": 1, "configure": 1, "replace": 0.2, "pause all": 0.2}
+        actions |= {"reassign": 1, "configure": 1, "replace": 0.2, "pause all": 0.2, "new disk": 2, "assign": 3}
         match draw.choices([*actions], [*actions.values()])[0]:
             case "start":
                 model.start(node)
             case "crash" if node in running:
                 model.stop(node, is_clean=False)
                 model.expire(node)
+            case "new disk" if node not in running:
+                model.replace_disk(node)
+            case "assign" if node in running:
+                model.assign_replicas(node)
             case "pause" | "pause all" as action if node in running:
                 paused = [node] if action == "pause" else running
                 self.controller.expire(*paused)
@@ -99,7 +141,7 @@ def subject(finding):
 
 
 def is_event(finding):
-    return finding.level == "past" or finding.kind in {"unclean-election", *LOST_SESSIONS, *MASS_FENCINGS}
+    return finding.level == "past" or finding.kind in {*LOSSES, *LOST_SESSIONS, *MASS_FENCINGS}
 
 
 def check_states(found, whole):
@@ -118,6 +160,8 @@ def check_events(found, whole, start):
     assert len({*map(subject, events)}) == len(events)
     for event in events:
         kinds = next((each for each in (LOST_SESSIONS, MASS_FENCINGS) if event.kind in each), {event.kind})
+        if event.kind == "unclean-election":  # The whole log may also show that the winner's disk was empty.
+            kinds = LOSSES
         assert any(
             other.kind in kinds and subject(other)[1:] == subject(event)[1:] and other.offset == event.offset
             for bounds in windows(event, start, whole)
@@ -153,8 +197,13 @@ def conclusive_changes(trimmed):
 def check_unclean_elections(found, trimmed, whole, start):
     kept = {*conclusive_changes(trimmed)}
     elections = [each for each in whole.history(start=start) if each.kind == "unclean-election" and each.offset in kept]
-    counts = Counter((each.topic, each.partition) for each in elections)
     reported = {(each.topic, each.partition): each for each in found if each.kind == "unclean-election"}
+    for emptied in (each for each in found if each.kind == "empty-leader"):
+        # This finding stands for any of the partition's unclean elections up to its offset.
+        key = emptied.topic, emptied.partition
+        last = max(emptied.offset, reported.pop(key, emptied).offset)
+        elections = [each for each in elections if (each.topic, each.partition) != key or each.offset > last]
+    counts = Counter((each.topic, each.partition) for each in elections)
     assert {key: each.offset for key, each in reported.items()} == {
         (each.topic, each.partition): each.offset for each in elections
     }
@@ -180,7 +229,7 @@ def check_history(trimmed, whole, start):
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=30))
 def test_a_trimmed_log_has_the_states_of_the_whole_log_and_only_true_events(tmp_path, seed, caplog):
-    early_elections = 0
+    early_elections = early_empty_leaders = 0
     for number in range(10):
         draw = Random(f"{seed} {number}")
         story = Story(tmp_path / f"whole-{number}", draw)
@@ -192,6 +241,8 @@ def test_a_trimmed_log_has_the_states_of_the_whole_log_and_only_true_events(tmp_
             check_states(found, whole.diagnose(risks=True))
             check_events(found, whole, start)
             early_elections += sum(each <= snapshot for each in check_unclean_elections(found, trimmed, whole, start))
+            early_empty_leaders += sum(each.kind == "empty-leader" and each.offset <= snapshot for each in found)
             check_history(trimmed, whole, start)
     assert early_elections
+    assert early_empty_leaders or NIGHTLY, "the fixed seed no longer has an empty leader before a snapshot"
     assert "left out" not in caplog.text

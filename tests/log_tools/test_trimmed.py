@@ -26,7 +26,7 @@ from pykraft.testing import replay
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
-from tests.log_tools.logs import Log, broker, change, config, objects, topic, topic_id
+from tests.log_tools.logs import NOON_MS, Log, broker, change, config, objects, topic, topic_id
 
 
 @pytest.fixture
@@ -220,6 +220,34 @@ def test_a_command_says_from_where_its_result_is_complete(incident, log, words, 
     assert main(["log", command, str(incident.path), *options]) == code
     assert incident.point in caplog.text
     assert incident.point not in capsys.readouterr().out
+
+
+def test_the_note_has_the_offset_and_time_of_the_first_record(incident, caplog):
+    open_log(incident.path).diagnose()
+    assert f"offset {incident.elections[0]} ({time_text(NOON_MS + 3000)})" in caplog.text
+
+
+@pytest.mark.parametrize("command", ["diagnose", "history"])
+def test_a_result_that_starts_after_the_snapshot_has_no_note(incident, log, command, caplog):
+    for start in incident.snapshot + 1, time_text(log.time_ms):
+        assert main(["log", command, str(incident.path), "--from", str(start)]) == 0
+    assert not caplog.text
+    assert main(["log", command, str(incident.path), "--from", str(incident.snapshot)]) == 0
+    assert incident.point in caplog.text
+
+
+def test_the_history_does_not_claim_that_a_brokers_first_fencing_has_changed_its_state(log, tmp_path):
+    log.add(broker(3, fenced=1))
+    log.roll()
+    for fenced in 1, -1, 1:  # Kafka 4.0 fences a fenced broker again.
+        log.add(broker(3, fenced=fenced))
+    log.snapshot()
+    changes = open_log(log.trimmed(tmp_path / "trimmed")).history(broker=3)
+    assert [(each.new, "?" in each.text) for each in changes] == [
+        ("fenced", True),
+        ("unfenced", False),
+        ("fenced", False),
+    ]
 
 
 def test_the_page_has_the_early_events_and_says_where_its_timeline_begins(incident):

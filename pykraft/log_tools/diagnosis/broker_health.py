@@ -200,6 +200,11 @@ class BrokerTracker:
                     self.events[event_key] = wave.events[event_key]
             self.wave, self.mass_fencings = None, (*self.mass_fencings, wave.began)[-MASS_FENCINGS_KEPT:]
 
+    def add_directories(self, key: int, directories: set[Uuid]) -> None:
+        """Note log directories of a broker whose registration a trimmed log no longer has."""
+        health = self.health[key]
+        self.health[key] = health._replace(directories=tuple(sorted(directories.union(health.directories))))
+
     def undate(self, key: int) -> None:
         """Note that a broker may have been in its state already before the record that seemed to begin it."""
         self.health[key] = self.health[key]._replace(since=Mark(self.health[key].since.offset, 0))

@@ -86,7 +86,8 @@ class HealthTracker:
     def _add_broker(self, key: int, before: BrokerRegistration | None, image: MetadataImage, mark: Mark) -> None:
         after = image.brokers.get(key)
         has_led: bool | None = False
-        lacks_past = before is not None and after is not None and _is_unexplained_registration(before, after)
+        is_first = before is not None and after is not None and _is_first_registration(before, after)
+        lacks_past = is_first and before is not None and not _has_stopped(before)
         if lacks_past:
             before = None
         if (
@@ -98,9 +99,12 @@ class HealthTracker:
             has_led = self._has_led(key, image, mark)
         self._has_shared_address = any(shared_addresses(image))
         old = self.brokers.health.get(key)
+        if is_first and after and after.directories and isinstance(image, PartialImage):
+            self.brokers.add_directories(key, self.partitions.proven_directories(key, image))
         lost = self.brokers.add(key, before, after, mark, has_led=has_led, running=active_brokers(image))
         if lost and after and old:
-            self.partitions.lose_directories(after, lost, lost == old.directories, image, mark)
+            is_all = lost == old.directories and not is_first  # The records may not name every earlier directory.
+            self.partitions.lose_directories(after, lost, is_all, image, mark)
         if lacks_past:
             self.brokers.undate(key)
 
@@ -165,10 +169,14 @@ class Moment(NamedTuple):
         return Subject(self.undated, broker=key)
 
 
-def _is_unexplained_registration(before: BrokerRegistration, after: BrokerRegistration) -> bool:
-    """Return whether a broker registers, and a trimmed log shows neither its earlier process nor that it stopped."""
-    has_stopped = before.epoch != UNKNOWN and (before.fenced or before.in_controlled_shutdown)
-    return before.incarnation_id == UNKNOWN_INCARNATION != after.incarnation_id and not has_stopped
+def _is_first_registration(before: BrokerRegistration, after: BrokerRegistration) -> bool:
+    """Return whether a broker registers, and a trimmed log no longer has its previous registration."""
+    return before.incarnation_id == UNKNOWN_INCARNATION != after.incarnation_id
+
+
+def _has_stopped(broker: BrokerRegistration) -> bool:
+    """Return whether a remaining record of a trimmed log shows the broker's fencing or controlled shutdown."""
+    return broker.epoch != UNKNOWN and (broker.fenced or broker.in_controlled_shutdown)
 
 
 def _copied(tracker: T) -> T:

@@ -8,7 +8,16 @@ from typing import Final, NamedTuple
 
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, ResourceType, TopicImage
+from pykraft.image.model import (
+    DIRECTORY_LOST,
+    DIRECTORY_MIGRATING,
+    DIRECTORY_UNASSIGNED,
+    NO_LEADER,
+    BrokerRegistration,
+    PartitionRegistration,
+    ResourceType,
+    TopicImage,
+)
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log_tools.changes import is_recovery, is_unclean
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsrSettings
@@ -251,6 +260,24 @@ class PartitionTracker:
             for each in (self._under_replicated, self._conditions, self.unclean, self.empty_leaders, self.outages):
                 each.pop((topic.id, number), None)
             self._recovered.pop((topic.id, number), None)
+
+    def proven_directories(self, broker_id: int, image: PartialImage) -> set[Uuid]:
+        """Return log directories that a broker had before its first registration in a trimmed log.
+
+        A partition can still name a directory that was lost long ago. So it counts only if the remaining records have
+        created its topic, or if the broker was its last leader in them.
+        """
+        found = {
+            state.directory(broker_id)
+            for topic in image.topics_by_id.values()
+            for number, state in topic.partitions.items()
+            if state.directories and broker_id in state.replicas
+            if topic.id in image.created_topic_ids or broker_id == self._latest_leader((topic.id, number), state)
+        }
+        return found - {DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, DIRECTORY_LOST}
+
+    def _latest_leader(self, key: PartitionKey, state: PartitionRegistration) -> int:
+        return self._conditions.get(key, _NONE).last_leader if state.leader == NO_LEADER else state.leader
 
     def lose_directories(
         self, broker: BrokerRegistration, lost: tuple[Uuid, ...], is_all: bool, image: MetadataImage, mark: Mark

@@ -25,7 +25,15 @@ _EMPTIED: Final = (
 )
 _CANNOT_LEAD: Final = (
     "running, but has not been elected",
-    "Check the log directories of {who}, and run `kafka-leader-election --election-type preferred`.",
+    (
+        "Run `kafka-leader-election --election-type preferred` only if the disks of {who} still have the partition's"
+        " messages: if an empty replica is elected, all replicas delete their messages."
+    ),
+)
+_LACKS_DIRECTORY: Final = "without the replica's log directory, which has failed or was removed"
+_LAST_LACKS_DIRECTORY: Final = (
+    _LACKS_DIRECTORY,
+    "Repair that disk of {who}, and restart. If it is elected with an empty disk, all replicas delete their messages.",
 )
 
 _THROTTLED: Final = "running but not in sync under a replication throttle"
@@ -159,10 +167,7 @@ class _Builder:
         last = sorted(
             {*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER, UNKNOWN}
         )
-        blocked = tuple(
-            _Replica(key, *(_EMPTIED if key in health.emptied else self._obstacle(key, state) or _CANNOT_LEAD))
-            for key in last
-        )
+        blocked = tuple(_Replica(key, *self._why_not_leader(key, health)) for key in last)
         others, running = [], []
         for key in sorted({*state.replicas} - {*last}):
             obstacle = self._obstacle(key, state)
@@ -171,6 +176,13 @@ class _Builder:
             running += [] if obstacle else [key]
         added = self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
         self._add_to_family(added, _many_offline, blocked, bool(running))
+
+    def _why_not_leader(self, key: int, health: PartitionHealth) -> tuple[str, str]:
+        """Return (reason, repair advice) for one of the last in-sync replicas of an offline partition."""
+        if key in health.emptied:
+            return _EMPTIED
+        obstacle = self._obstacle(key, health.state) or _CANNOT_LEAD
+        return _LAST_LACKS_DIRECTORY if obstacle[0] == _LACKS_DIRECTORY else obstacle
 
     def _replicas(self, health: PartitionHealth, ids: Sequence[int]) -> _Replicas:
         return tuple(
@@ -189,10 +201,7 @@ class _Builder:
         if broker_state(broker) != UNFENCED:
             return "in controlled shutdown", "Start {who} after the shutdown."
         if key in state.replicas and not broker.has_online_directory(state.directory(key)):
-            return (
-                "without the replica's log directory, which has failed or was removed",
-                "Repair or replace that disk of {who}, and restart.",
-            )
+            return _LACKS_DIRECTORY, "Repair or replace that disk of {who}, and restart."
         return None
 
     def _slowness(self, key: int, health: PartitionHealth) -> tuple[str, str, str]:
@@ -247,17 +256,21 @@ def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Ex
     if others:
         causes.append(_states(others, listed))
     if running:
-        repair += (
-            f" If that is impossible, {_UNCLEAN_ELECTION} elects {' or '.join(map(str, running))} and can lose"
-            " messages."
-        )
+        repair += _last_resort(last, " or ".join(map(str, running)))
     return Explanation("offline-partition", "{has} been offline since {when}", "; ".join(causes), repair)
+
+
+def _last_resort(last: _Replicas, winner: str) -> str:
+    """Advise an unclean election. Kafka prefers the `last` in-sync replicas even then, so an empty one must not run."""
+    rivals = sorted({each.broker for each in last if each.state in (_EMPTIED[0], _CANNOT_LEAD[0])})
+    first = f"stop {brokers_text(rivals)} first; then " if rivals else ""
+    return f" If that is impossible, {first}{_UNCLEAN_ELECTION} elects {winner} and can lose messages."
 
 
 def _many_offline(last: _Replicas, has_running_replica: bool) -> Explanation:
     repair = _repairs(last)
     if has_running_replica:
-        repair += f" If that is impossible, {_UNCLEAN_ELECTION} elects a replica that runs and can lose messages."
+        repair += _last_resort(last, "a replica that runs")
     cause = f"their last in-sync replicas cannot lead: {_states(last)}"
     return Explanation("offline-partition", "{has} been offline since {when}", cause, repair)
 
@@ -320,7 +333,8 @@ def _empty_leader(leader: int) -> Explanation:
         " lost unless its data was copied there"
     )
     repair = (
-        f"{_AFTER_A_LOSS} Before a broker returns with an empty disk, elect other leaders for its offline partitions."
+        f"{_AFTER_A_LOSS} Before a broker returns with an empty disk, hold an unclean election for its offline"
+        " partitions, which loses only the messages that the other replicas lack."
     )
     return Explanation("empty-leader", "got a leader with an empty disk at {when}", cause, repair)
 

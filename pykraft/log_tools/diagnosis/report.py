@@ -99,9 +99,10 @@ def diagnose(
     playback = Playback(log, window, progress, is_whole=True)
     silences, coverage = Silences(), coverage_of(log.root)
     playback.require_start()
-    note_early_records(
-        log, "the diagnosis", playback.image.offset, use="were searched too, but may not prove every event"
-    )
+    if window.has_begun(playback.image.offset, playback.time_ms):
+        note_early_records(
+            log, "the diagnosis", playback.image.offset, use="were searched too, but may not prove every event"
+        )
     tracking = Tracking(window, static_min_isr)
     health = tracking.begin(log, playback.image, playback.voters, progress, silences.watched)
     entries = playback.entries(

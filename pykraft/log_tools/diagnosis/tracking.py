@@ -33,13 +33,13 @@ class Tracking:
     ) -> HealthTracker:
         """Return a tracker for a replay's first image, with the events of any records before it. Raises OSError.
 
-        Records that damage separates from the image contribute only their unclean elections. The other events depend
-        on states that these records do not show.
+        Records that damage separates from the image contribute only their elections that may have lost messages. The
+        other events depend on states that these records do not show.
         """
-        unclean: dict[PartitionKey, Loss] = {}
+        losses: list[dict[PartitionKey, Loss]] = [{}, {}]
         for stretch in stretches_before(log, image, progress):
             health = HealthTracker(stretch.image, None, self._static_min_isr)
-            health.partitions.unclean = unclean
+            health.partitions.unclean, health.partitions.empty_leaders = losses
             self.follow(health, stretch.entries(Window(), progress, watch), stretch.image)
             if stretch.image.offset == image.offset and stretch.image.brokers.keys() == image.brokers.keys():
                 health.resume(stretch.image, image, voters)
@@ -47,11 +47,15 @@ class Tracking:
             if (last := stretch.image.offset) >= stretch.start.offset:
                 warn_once(
                     f"{log.root}: of the events from offset {stretch.start.offset} up to offset {last}, only unclean"
-                    " elections are reported. `pykraft log history` lists the other changes"
+                    " elections and leaders with an empty disk are reported. `pykraft log history` lists the other"
+                    " changes"
                 )
-            unclean = {key: loss for key, loss in health.partitions.unclean.items() if key[0] in image.topics_by_id}
+            losses = [
+                {key: loss for key, loss in each.items() if key[0] in image.topics_by_id}
+                for each in (health.partitions.unclean, health.partitions.empty_leaders)
+            ]
         health = HealthTracker(image, voters, self._static_min_isr)
-        health.partitions.unclean = unclean
+        health.partitions.unclean, health.partitions.empty_leaders = losses
         return health
 
     def follow(self, health: HealthTracker, entries: Iterable[Entry], image: MetadataImage) -> None:

@@ -1,0 +1,163 @@
+"""The diagnosis of a replaced disk in a trimmed log that lacks the broker's earlier registration."""
+
+import pytest
+
+from pykraft import open_log
+from pykraft.image.model import DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from tests.log_tools.logs import Log, broker, change, config, register, topic
+
+OLD, NEW, SPARE, PEER = (letter * 16 for letter in (b"o", b"n", b"s", b"p"))
+
+
+class Incident:
+    """Writes a log in which broker 1 is the last in-sync replica of partitions that broker 2 also holds."""
+
+    def __init__(self, folder, directories=(OLD,)):
+        self.log, self._folder, self._epoch = Log(folder / "whole", (2,)), folder, 1
+        self.log.add(FeatureLevelRecord("metadata.version", 21), register(1, epoch=1, log_dirs=[*directories]))
+
+    def create(self, name, directory):
+        creation, partition = topic(name, [1, 2])
+        partition.isr, partition.directories = [1], [directory, PEER]
+        self.log.add(creation, (partition, 1))
+
+    def fail(self, *names):
+        self.log.add(*(change(name, 0, leader=-1) for name in names), broker(1, self._epoch, fenced=1))
+
+    def register(self, *directories):
+        self._epoch += 1
+        incarnation = bytes([self._epoch]) * 16
+        fields = {"epoch": self._epoch, "incarnation_id": incarnation, "log_dirs": [*directories]}
+        return self.log.add(register(1, fenced=True, **fields))
+
+    def assign(self, name, directory):
+        self.log.add(change(name, 0, directories=[directory, PEER]))
+
+    def unfence(self, *elected):
+        return self.log.add(broker(1, self._epoch, fenced=-1), *(change(name, 0, leader=1) for name in elected))
+
+    def trimmed(self):
+        """Write a snapshot, and return the path of a copy without the first segment."""
+        self.log.snapshot()
+        return self.log.trimmed(self._folder / "trimmed")
+
+
+def losses(path):
+    kinds = "empty-leader", "unclean-election", "replaced-directory"
+    return [(each.kind, each.topic, each.offset) for each in open_log(path).diagnose(risks=True) if each.kind in kinds]
+
+
+def repair(path):
+    (found,) = (each for each in open_log(path).diagnose() if each.kind == "offline-partition")
+    return found.repair
+
+
+@pytest.mark.parametrize("is_last_known_leader", [False, True])
+def test_a_new_partition_proves_the_directory_that_the_first_registration_lacks(tmp_path, is_last_known_leader):
+    incident = Incident(tmp_path)
+    incident.log.roll()
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    if is_last_known_leader:
+        incident.log.add(change("orders", 0, isr=[], last_known_elr=[1]))
+    registered = incident.register(NEW)
+    incident.assign("orders", NEW)
+    incident.unfence()
+    recovery = {"isr": [1], "last_known_elr": [], "leader_recovery_state": 1} if is_last_known_leader else {}
+    elected = incident.log.add(change("orders", 0, leader=1, **recovery))
+    expected = [("empty-leader", "orders", elected), ("replaced-directory", None, registered)]
+    assert losses(incident.trimmed()) == losses(incident.log.path) == expected
+
+
+def test_an_older_partition_that_the_broker_led_proves_the_directory_too(tmp_path):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.log.roll()
+    incident.fail("orders")
+    registered = incident.register(NEW)
+    path = incident.trimmed()
+    assert losses(path) == [("replaced-directory", None, registered)]
+    assert repair(path) == repair(incident.log.path)
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_replica_in_an_unknown_directory_is_not_taken_for_empty(tmp_path, has_failed):
+    incident = Incident(tmp_path, [OLD, SPARE])
+    incident.create("older", SPARE)
+    incident.log.roll()
+    incident.create("orders", OLD)
+    if has_failed:
+        incident.log.add(broker(1, 1, log_dirs=[OLD]))
+    incident.fail("older", "orders")
+    incident.register(NEW, SPARE)
+    incident.assign("orders", NEW)
+    incident.unfence("older", "orders")
+    incident.assign("older", NEW)
+    assert [name for kind, name, _ in losses(incident.trimmed()) if kind == "empty-leader"] == ["orders"]
+
+
+@pytest.mark.parametrize("directory", [DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, DIRECTORY_LOST, NEW], ids=bytes.hex)
+def test_a_first_registration_is_no_lost_disk_if_no_partition_names_another_real_directory(tmp_path, directory):
+    incident = Incident(tmp_path, [NEW] * (directory == NEW))
+    incident.log.roll()
+    incident.create("orders", directory)
+    incident.fail("orders")
+    incident.register(NEW)
+    incident.assign("orders", NEW)
+    incident.unfence("orders")
+    assert losses(incident.trimmed()) == []
+
+
+def test_a_directory_that_was_lost_before_the_first_record_is_not_lost_again_at_a_restart(tmp_path):
+    incident = Incident(tmp_path, [OLD, SPARE])
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    incident.register(SPARE)
+    incident.log.roll()
+    incident.register(SPARE)
+    assert losses(incident.trimmed()) == []
+
+
+def test_an_empty_leader_is_reported_although_damage_separates_it_from_the_snapshot(tmp_path):
+    incident = Incident(tmp_path)
+    incident.log.roll()
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    incident.register(NEW)
+    incident.assign("orders", NEW)
+    elected = incident.unfence("orders")
+    incident.log.add(config(2, "orders", "retention.ms", "5"))
+    incident.log.idle(1)
+    path = incident.trimmed()
+    (segment,) = path.glob("*.log")
+    segment.write_bytes(segment.read_bytes().replace(b"retention", b"detention"))
+    assert losses(path) == [("empty-leader", "orders", elected)]
+
+
+@pytest.mark.parametrize("is_assigned", [False, True])
+def test_the_advice_warns_of_an_empty_disk_that_the_records_do_not_prove(tmp_path, is_assigned):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    incident.register(NEW)
+    incident.log.roll()
+    incident.unfence()
+    if is_assigned:
+        incident.assign("orders", NEW)
+    assert "delete their messages" in repair(incident.trimmed())
+
+
+@pytest.mark.parametrize(("directory", "is_running"), [(NEW, True), (OLD, True), (OLD, False)])
+def test_an_unclean_election_is_advised_only_with_a_stop_of_the_replica_that_would_win_it(
+    tmp_path, directory, is_running
+):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    if is_running:
+        incident.register(directory)
+        incident.unfence()
+        incident.assign("orders", directory)
+    before, _, _ = repair(incident.log.path).partition("--election-type unclean")
+    assert ("stop broker 1" in before) == is_running
