@@ -38,7 +38,8 @@ def test_a_failover_during_a_clean_up_fails_no_case_and_leaves_no_topic_or_broke
 @pytest.mark.parametrize("names", [NAMES[:1], pytest.param(NAMES, marks=pytest.mark.nightly)], ids=["last", "first"])
 def test_a_controller_that_stays_away_after_a_history_fails_the_run(names):
     with pykraft.testing.controller(release="3.9") as c:
-        assert failed_ids(disturbed_in_clean_up(c, c, c.kill, names, timeout_s=1))
+        results = disturbed_in_clean_up(c, c, c.kill, names, timeout_s=1)
+    assert {case_id: results[case_id].expected for case_id in failed_ids(results)} == {"C-GEN-01": "a connection"}
 
 
 def test_a_restart_during_the_last_clean_up_fails_no_case_and_leaves_no_topic():
