@@ -33,6 +33,7 @@ from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from tests.migration_tools.blueprints import BROKERS, CONTROLLER, NAMED_BROKER, TOPIC, Places
 from tests.support import waiting
+from tests.support.admin_calls import call_controller
 
 DEADLINE_S = 150.0
 ELECTION_S = 4.0
@@ -210,7 +211,7 @@ class BuiltCluster:
     def create(self, topic, config=None):
         admin = AdminClient(self._client)
         new = NewTopic(topic, 1, replica_assignment=[list(BROKERS)], config=config or {})
-        admin.create_topics([new])[topic].result(DEADLINE_S)
+        call_controller(admin.create_topics, [new])
 
     def _send(self, id_, request, response):
         async def send():

@@ -17,6 +17,7 @@ from pykraft.protocol.messages.describe_client_quotas_request import DescribeCli
 from pykraft.protocol.messages.describe_client_quotas_response import DescribeClientQuotasResponseData
 from pykraft.security.client import ClientSecurity
 from tests.support import waiting
+from tests.support.admin_calls import call_controller
 
 from .operators_cluster import OperatorsCluster, java_login, login
 
@@ -36,9 +37,10 @@ def outcome(call: Callable[[], object]) -> object:
     return OK if result is None else result
 
 
-def only(futures: dict) -> object:
-    (future,) = futures.values()
-    return future.result(TIMEOUT_S)
+def only(method: Callable[[list], dict], subject: object) -> object:
+    """Call a method of an AdminClient for one subject, such as a topic, and return its result."""
+    (result,) = call_controller(method, [subject])
+    return result
 
 
 def acl(user: str, kind: a.ResourceType, name: str, operation: a.AclOperation, *, allow: bool = True) -> a.AclBinding:
@@ -64,13 +66,10 @@ class Questions:
         self._create(self.admin, "audit", 1, config={"retention.ms": "86400000", "compression.type": "gzip"})
         for name in ("orders", "team-notes", "team-secret"):
             self._create(self.admin, name)
-        for future in self.admin.create_acls(ACLS).values():
-            future.result(TIMEOUT_S)
+        call_controller(self.admin.create_acls, ACLS)
         scram = a.ScramCredentialInfo(a.ScramMechanism.SCRAM_SHA_256, 4096)
         only(
-            self.admin.alter_user_scram_credentials(
-                [a.UserScramCredentialUpsertion("carol", scram, b"secret-of-carol")]
-            )
+            self.admin.alter_user_scram_credentials, a.UserScramCredentialUpsertion("carol", scram, b"secret-of-carol")
         )
         self.alter(self.admin, a.ResourceType.BROKER, str(min(cluster.brokers)), "log.cleaner.backoff.ms", "20000")
         entry = quotas.EntryData(
@@ -101,8 +100,8 @@ class Questions:
         questions = {
             "a topic with defaults": lambda: self._create(admin, new) or self._shape(new),
             "its effective configs": lambda: self._configs(topic, new, "min.insync.replicas", "retention.ms"),
-            "more partitions for it": lambda: only(admin.create_partitions([a.NewPartitions(new, 5)])),
-            "its deletion": lambda: only(admin.delete_topics([new])),
+            "more partitions for it": lambda: only(admin.create_partitions, a.NewPartitions(new, 5)),
+            "its deletion": lambda: only(admin.delete_topics, new),
             "a topic that a first write creates": lambda: (self._produce("admin", auto), self._shape(auto)),
             "a topic that the policy forbids": lambda: self._create(admin, f"tmp-{new}"),
             "a topic that exists": lambda: self._create(admin, "orders"),
@@ -110,10 +109,10 @@ class Questions:
             "a retention that the policy forbids": lambda: self.alter(admin, topic, new, "retention.ms", str(10**10)),
             "a retention that the policy allows": lambda: self.alter(admin, topic, new, "retention.ms", str(10**8)),
             "a denied user creates a topic": lambda: self._create(mallory, f"own-{new}"),
-            "a denied user deletes a topic": lambda: only(mallory.delete_topics(["audit"])),
+            "a denied user deletes a topic": lambda: only(mallory.delete_topics, "audit"),
             "a denied user alters a topic": lambda: self.alter(mallory, topic, "audit", "retention.ms", "1"),
-            "a denied user adds partitions": lambda: only(mallory.create_partitions([a.NewPartitions("audit", 9)])),
-            "a denied user creates an ACL": lambda: only(mallory.create_acls([grant])),
+            "a denied user adds partitions": lambda: only(mallory.create_partitions, a.NewPartitions("audit", 9)),
+            "a denied user creates an ACL": lambda: only(mallory.create_acls, grant),
             "a denied user lists topics": lambda: list(self._topics(mallory)),
             "a denied user produces": lambda: self._produce("mallory", "audit"),
             "a user creates a topic with her prefix": lambda: self._create(alice, f"team-{new}"),
@@ -168,12 +167,12 @@ class Questions:
 
     @staticmethod
     def _create(client: a.AdminClient, name: str, partitions: int = -1, replicas: int = -1, **options: object) -> None:
-        only(client.create_topics([a.NewTopic(name, partitions, replicas, **options)]))
+        only(client.create_topics, a.NewTopic(name, partitions, replicas, **options))
 
     @staticmethod
     def alter(client: a.AdminClient, kind: a.ResourceType, name: str, key: str, value: str) -> None:
         entry = a.ConfigEntry(key, value, incremental_operation=a.AlterConfigOpType.SET)
-        only(client.incremental_alter_configs([a.ConfigResource(kind, name, incremental_configs=[entry])]))
+        only(client.incremental_alter_configs, a.ConfigResource(kind, name, incremental_configs=[entry]))
 
     @staticmethod
     def _topics(client: a.AdminClient) -> dict:
@@ -188,7 +187,7 @@ class Questions:
 
     def _configs(self, kind: a.ResourceType, name: str, *keys: str) -> list[str]:
         def described() -> object:
-            found = outcome(lambda: only(self.admin.describe_configs([a.ConfigResource(kind, name)])))
+            found = outcome(lambda: only(self.admin.describe_configs, a.ConfigResource(kind, name)))
             return None if found == "UNKNOWN_TOPIC_OR_PART" else found  # Another broker may lack a new topic.
 
         entries = poll(described, TIMEOUT_S)
@@ -256,5 +255,5 @@ class Questions:
             consumer.commit(offsets=[TopicPartition("audit", 0, 2)], asynchronous=False)
 
     def _group_offsets(self) -> list[tuple[str, int, int]]:
-        found = only(self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("auditors")]))
+        found = only(self.admin.list_consumer_group_offsets, ConsumerGroupTopicPartitions("auditors"))
         return [(each.topic, each.partition, each.offset) for each in found.topic_partitions]

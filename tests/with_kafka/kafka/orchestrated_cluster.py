@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]  # it is there
 
 from pykraft.lab import jars
@@ -21,6 +21,7 @@ from pykraft.lab.process import Process
 from pykraft.migration_tools.orchestrator.znodes import report_path
 from pykraft.testing.migration.real_nodes import RealNodes
 from tests.support import operating, waiting
+from tests.support.admin_calls import call_controller
 from tests.support.command import PYKRAFT
 
 TOPIC: Final = "orders"
@@ -70,19 +71,7 @@ class Cluster:
         return is_done
 
     def create(self, topic: str) -> None:
-        """Create a topic. librdkafka remembers a former controller, and does not retry after NOT_CONTROLLER."""
-
-        def is_created() -> bool:
-            try:
-                self.admin.create_topics([NewTopic(topic, PARTITIONS, self._replication)])[topic].result(DEADLINE_S)
-            except KafkaException as error:
-                if error.args[0].code() != KafkaError.NOT_CONTROLLER:
-                    raise
-                self.admin.list_topics(timeout=DEADLINE_S)  # The Metadata response names the current controller.
-                return False
-            return True
-
-        until(is_created, f"the controller creates the topic {topic}")
+        call_controller(self.admin.create_topics, [NewTopic(topic, PARTITIONS, self._replication)])
 
     def start_clients(self) -> Workload:
         """Start a producer and a consumer that account for every message."""

@@ -27,6 +27,7 @@ from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.transport import BlockingConnection
 from tests.lab.helpers import require_whole
 from tests.support import waiting
+from tests.support.admin_calls import call_controller
 
 MIGRATIONS = 60
 AT_ONCE = 2
@@ -119,8 +120,7 @@ class ShortMigration:
         """Create one topic for Java's clients and one for librdkafka's. Each broker leads half of the partitions."""
         assignment = [[number % 2, 1 - number % 2] for number in range(PARTITIONS)]
         topics = [NewTopic(name, PARTITIONS, replica_assignment=assignment) for name in (JAVA, LIBRDKAFKA)]
-        for created in self.admin.create_topics(topics).values():
-            created.result(DEADLINE_S)
+        call_controller(self.admin.create_topics, topics)
         self.until(self.is_whole, "all partitions are led and in sync")
 
     def start_clients(self, name: str) -> None:
@@ -144,7 +144,7 @@ class ShortMigration:
         self.brokers[victim].start()
         self.until(self.is_whole, "the broker is in sync again")
         preferred = [TopicPartition(name, number) for name in (JAVA, LIBRDKAFKA) for number in range(PARTITIONS)]
-        self.admin.elect_leaders(ElectionType.PREFERRED, preferred).result(DEADLINE_S)
+        call_controller(self.admin.elect_leaders, ElectionType.PREFERRED, preferred)
         self.until(lambda: self.leaders() == {0, 1}, "the broker leads again")
         self.wait_flowing()
 

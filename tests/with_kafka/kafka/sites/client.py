@@ -17,6 +17,7 @@ from confluent_kafka.admin import AdminClient, ClusterMetadata, NewTopic
 
 from pykraft.common.polling import poll
 from tests.support import waiting
+from tests.support.admin_calls import call_controller
 
 from .identities import PASSWORD
 
@@ -69,7 +70,7 @@ class Client:
         """Create a topic, and wait until all replicas of all topics are in sync."""
         admin = AdminClient(self._settings)
         until(lambda: len(metadata(admin).brokers) == 2, "both brokers are in the cluster")
-        admin.create_topics([NewTopic(topic, len(REPLICAS), replica_assignment=REPLICAS)])[topic].result(DEADLINE_S)
+        call_controller(admin.create_topics, [NewTopic(topic, len(REPLICAS), replica_assignment=REPLICAS)])
         self.wait_in_sync(topic)
 
     def wait_in_sync(self, topic=TOPIC):
@@ -84,7 +85,7 @@ class Client:
 
     def elect_preferred_leaders(self):
         admin = AdminClient(self._settings)
-        admin.elect_leaders(ElectionType.PREFERRED).result(DEADLINE_S)
+        call_controller(admin.elect_leaders, ElectionType.PREFERRED)
 
     def writer_with_one_ack(self):
         """Return a function that produces to partition 0 with acks=1.
