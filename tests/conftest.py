@@ -21,7 +21,7 @@ from tests.support import situations
 from tests.support.defects.plugin import CaughtDefects
 from tests.support.jvm import jars_on_demand
 from tests.support.log_level import default_log_level
-from tests.support.profile import FIRST_SEED, NIGHTLY
+from tests.support.profile import FIRST_SEED, NIGHTLY, seed_id
 from tests.support.recording import NIGHTLY_REASON, Recorder, skip_reason
 from tests.support.sampling import outside_the_sample
 from tests.support.timeouts import timeouts_of
@@ -158,7 +158,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
     """Show nightly seeds in test ids relative to the first seed, so that a test has the same id in every run."""
-    return str(val - FIRST_SEED) if argname == "seed" and isinstance(val, int) and val >= FIRST_SEED else None
+    return seed_id(val) if argname == "seed" and isinstance(val, int) else None
 
 
 def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] | None:

@@ -24,9 +24,9 @@ from hypothesis import strategies as st
 from pykraft.cli.main import main
 from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, batch_crc, iter_headers
 from tests.log_tools.samples import CONTROLLER_DATA, CONTROLLER_LOG, RELEASES, SEGMENT, recorded
-from tests.support.profile import NIGHTLY
+from tests.support.profile import MANY_EXAMPLES
 
-EXAMPLES: Final = 2_000 if NIGHTLY else 40
+EXAMPLES: Final = 2_000 if MANY_EXAMPLES else 40
 BATCHES_MAX: Final = 30
 CHECKPOINT: Final = "00000000000000000012-0000000001.checkpoint"
 NAMES: Final = (SEGMENT, "00000000000000000012.log", CHECKPOINT, "00000000000000000000-0000000000.checkpoint")

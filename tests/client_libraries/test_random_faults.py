@@ -12,7 +12,7 @@ import pytest
 from pykraft.testing import cluster
 from tests.client_libraries.conftest import CLIENTS_WARNINGS
 from tests.client_libraries.factories import Clients
-from tests.support.profile import NIGHTLY, seeds
+from tests.support.profile import MANY_EXAMPLES, seeds
 from tests.support.waiting import until
 
 PARTITIONS = 3
@@ -44,7 +44,7 @@ def test_random_faults_do_not_lose_duplicate_or_reorder_acknowledged_records(see
         with ThreadPoolExecutor() as threads:
             tasks = [threads.submit(consume, each) for each in consumers]
             try:
-                with c.chaos(seed=seed, duration_s=30 if NIGHTLY else 8, catch_up_s=DEADLINE_S) as run:
+                with c.chaos(seed=seed, duration_s=30 if MANY_EXAMPLES else 8, catch_up_s=DEADLINE_S) as run:
                     while not run.wait(0.01):
                         for n in range(PARTITIONS):
                             producer.produce("t", str(sent), partition=n, on_delivery=lambda e, _: errors.append(e))

@@ -18,6 +18,7 @@ from pykraft.faults.kinds import ON
 from tests.conformance import broker_runs as brokers
 from tests.conformance.blame import Changes
 from tests.conformance.controller_runs import CASES
+from tests.support.profile import sampled_for_release
 
 RELEASE: Final = Release(3, 9)
 RESPONSE_TIMEOUT_S: Final = 0.5
@@ -30,7 +31,10 @@ OPTIONS: Final[dict[str, Any]] = {
     "metadata_max_idle_interval_ms": 200,  # A NoOpRecord comes within RESPONSE_TIMEOUT_S.
 }
 
-pytestmark = pytest.mark.nightly  # takes half an hour
+SAMPLE: Final = 4
+"""The number of defects of each kind that a release tries. Each runs a whole suite, so all together take hours."""
+
+pytestmark = pytest.mark.nightly
 
 
 async def failures(case: Case[Controller]) -> list[str]:
@@ -50,14 +54,14 @@ async def failures(case: Case[Controller]) -> list[str]:
 
 @pytest.mark.parametrize(
     "case",
-    [each for each in CASES if each.mutant is not KEEPS_OPEN and each.applies_to(RELEASE)],
+    sampled_for_release([each for each in CASES if each.mutant is not KEEPS_OPEN and each.applies_to(RELEASE)], SAMPLE),
     ids=lambda case: case.id,
 )
 def test_an_injected_controller_defect_does_not_make_unrelated_cases_fail(case: Case[Controller]) -> None:
     assert trio.run(failures, case) == []
 
 
-@pytest.mark.parametrize("case", brokers.CASES, ids=lambda case: case.id)
+@pytest.mark.parametrize("case", sampled_for_release(brokers.CASES, SAMPLE), ids=lambda case: case.id)
 def test_an_injected_broker_defect_does_not_make_unrelated_cases_fail(tmp_path: Path, case: Case[Any]) -> None:
     all_groups = f"{case.id[0]}-*"
     for timing in brokers.TIMINGS:  # On a loaded machine a good broker is too slow for the first.

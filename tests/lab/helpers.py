@@ -4,9 +4,9 @@ import zipfile
 
 from pykraft.lab import downloads, jars
 from pykraft.lab.errors import LabError
-from tests.support.profile import NIGHTLY
+from tests.support.profile import MANY_EXAMPLES
 
-WORKLOAD_RATE = 200 if NIGHTLY else 50
+WORKLOAD_RATE = 200 if MANY_EXAMPLES else 50
 """Messages per second of a client that runs beside a test. Each is a request, which costs the brokers' JVMs time."""
 
 

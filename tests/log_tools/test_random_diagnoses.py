@@ -21,7 +21,7 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.testing import cluster
 from tests.client_libraries.raw_records import batch, produce_request
 from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
-from tests.support.profile import NIGHTLY, seeds
+from tests.support.profile import MANY_EXAMPLES, seeds
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -154,7 +154,7 @@ def check_outages(writes, records, diagnoses):
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_diagnosis_matches_a_random_fault_schedule(seed, tmp_path):
-    schedule = seeded_schedule(seed, 12 if NIGHTLY else 5, controllers=3, log_dirs=2, session_timeout_s=1.5)
+    schedule = seeded_schedule(seed, 12 if MANY_EXAMPLES else 5, controllers=3, log_dirs=2, session_timeout_s=1.5)
     with cluster(
         3, controllers=3, log_dirs=2, broker_session_timeout_ms=1500, replica_lag_time_max_ms=1000, **STEADY_QUORUM
     ) as c:

@@ -12,11 +12,11 @@ from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.status import StatusFacts
 from pykraft.migration_tools.status_facts import with_hazards
 from tests.migration_tools.model_voters import LEADER_ID, LOGINS, TOPICS, LeaderStoppedError, ModelVoters
-from tests.support.profile import NIGHTLY
+from tests.support.profile import MANY_EXAMPLES
 from tests.support.situations import reached
 
 POLLS, EVENTS_BETWEEN_POLLS_MAX = 8, 14
-SEEDS = range(300 if NIGHTLY else 20)
+SEEDS = range(300 if MANY_EXAMPLES else 20)
 """The seeds are fixed, since rare histories have a danger that the manual lists under "What cannot be checked"."""
 
 

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from pykraft.cli import protocol
 from pykraft.cli.main import main
 from tests.support.command import PYKRAFT
-from tests.support.profile import NIGHTLY
+from tests.support.profile import MANY_EXAMPLES
 
 WIRE = Path(__file__).parent.parent / "data" / "wire" / "zk-broker-3.9.1.jsonl"
 
@@ -190,7 +190,7 @@ QUESTIONS: Final = st.fixed_dictionaries(
     st.sampled_from(["decode", "encode", "frame"]),
     st.binary() | (QUESTIONS | VALUES).map(lambda found: json.dumps(found).encode()),
 )
-@settings(max_examples=100_000 if NIGHTLY else 300)
+@settings(max_examples=100_000 if MANY_EXAMPLES else 300)
 def test_arbitrary_input_gets_a_json_result_without_a_traceback(action: str, line: bytes) -> None:
     result = protocol.answered(protocol._ANSWERS[action], line, True)
     assert isinstance(json.loads(json.dumps(result, allow_nan=False)), dict)

@@ -20,14 +20,14 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.partition_record import PartitionRecord
-from tests.support.profile import NIGHTLY
+from tests.support.profile import MANY_EXAMPLES
 
 from .values import every_class, message_value
 
 # Mutations for each message and version; more than a million in all in the nightly profile.
-MUTATIONS: Final = 1500 if NIGHTLY else 6
+MUTATIONS: Final = 1500 if MANY_EXAMPLES else 6
 # At how many lengths a message is cut off.
-TRUNCATED_MAX: Final = 1000 if NIGHTLY else 24
+TRUNCATED_MAX: Final = 1000 if MANY_EXAMPLES else 24
 # False lengths and counts, as varints and as fixed-width integers.
 LIES: Final = (
     b"\xff\xff\xff\xff\x07",

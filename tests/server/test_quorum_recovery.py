@@ -13,12 +13,12 @@ from pykraft.raft.states import LeaderState
 from pykraft.server.migration import runner
 from pykraft.server.writer import Writer
 from tests.server.quorum_stories import NoCommitError, WrongImageError, play
-from tests.support.profile import NIGHTLY, sampled_seeds, seeds
+from tests.support.profile import MANY_EXAMPLES, sampled_seeds, seeds
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 
-PARTS = 20 if NIGHTLY else 1
+PARTS = 20 if MANY_EXAMPLES else 1
 
 
 @pytest.mark.reaches(

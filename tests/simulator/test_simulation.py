@@ -10,11 +10,11 @@ from tests.simulator import migration_mutants as migration_mutants  # adds its o
 from tests.simulator import replication_mutants as replication_mutants
 from tests.simulator import transaction_mutants as transaction_mutants
 from tests.simulator.mutants import MUTANTS
-from tests.support.profile import NIGHTLY, sampled_seeds
+from tests.support.profile import MANY_EXAMPLES, sampled_seeds
 
 FIXED_SEEDS = {"quorum": 300, "migration": 10, "replication": 300, "transactions": 40, "backups": 10}
 SEARCHED_SEEDS = 300
-PARTS = 100 if NIGHTLY else 10
+PARTS = 100 if MANY_EXAMPLES else 10
 CAUGHT_DEFECTS = {"a_half_done_copy_is_left_open": pytest.mark.defect("a transaction is open")}
 """The pytest marks for injected bugs that pykraft itself notices and logs."""
 

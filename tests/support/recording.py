@@ -4,7 +4,7 @@ import shlex
 import time
 
 from tests.support import results
-from tests.support.profile import FIRST_SEED, NIGHTLY, nightly_environment
+from tests.support.profile import FIRST_SEED, NIGHTLY, PROFILE, nightly_environment
 from tests.support.results import FAILED, NIGHTLY_ONLY, PASSED, SKIPPED, Result
 
 NIGHTLY_REASON = "runs with PYKRAFT_PROFILE=nightly"
@@ -16,7 +16,7 @@ def skip_reason(report):
 
 
 def repeating_command(name):
-    variables = nightly_environment(FIRST_SEED) if NIGHTLY else {}
+    variables = nightly_environment(FIRST_SEED, PROFILE) if NIGHTLY else {}
     return " ".join([*map("=".join, variables.items()), ".venv/bin/pytest", shlex.quote(name)])
 
 

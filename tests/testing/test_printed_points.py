@@ -22,7 +22,7 @@ from tests.log_tools.following import metadata_at
 from tests.log_tools.logs import Log, change, objects, topic
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
 from tests.support.command import started
-from tests.support.profile import NIGHTLY, chosen, seeds
+from tests.support.profile import MANY_EXAMPLES, chosen, seeds
 
 pytestmark = pytest.mark.integration
 
@@ -35,7 +35,7 @@ LOGS = chosen(
     DATA / "shapes/grown-quorum",
     nightly=sorted(each for kind in ("shapes", "diagnosis") for each in (DATA / kind).iterdir() if each.is_dir()),
 )
-POINTS_MAX = 40 if NIGHTLY else 5
+POINTS_MAX = 40 if MANY_EXAMPLES else 5
 
 
 def image_of(capsys, path, point):

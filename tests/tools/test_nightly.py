@@ -14,8 +14,8 @@ import pytest
 
 from tests.support import environments
 from tests.support.nightly import catalog, processes
-from tests.support.nightly.__main__ import run, selected, status
-from tests.support.nightly.catalog import HOME, Entry
+from tests.support.nightly.__main__ import run, status
+from tests.support.nightly.catalog import HOME, Entry, selected
 from tests.support.nightly.history import History, LastRun
 from tests.support.nightly.jobs import TIERS, plan
 from tests.support.nightly.passed import note_passed
@@ -91,7 +91,7 @@ def test_a_long_file_is_split_into_jobs_unless_its_tests_share_a_cluster(history
     entries = [Entry("kafka", f"{file}::{test}", file * (file == "b")) for file in "ab" for test in "xyz"]
     history.save({each.name: LastRun("passed", 1, duration_s=80) for each in entries})
     assert names(plan(entries, history)) == [["a::x", "a::y"], ["a::z"], ["b::x", "b::y", "b::z"]]
-    assert [each.name for each in selected(entries, ["::y"])] == ["a::y", "b::x", "b::y", "b::z"]
+    assert [each.name for each in selected(entries, ["::y"], TIERS)] == ["a::y", "b::x", "b::y", "b::z"]
 
 
 def test_the_next_nightly_run_retries_a_failed_test_first_with_the_same_seed(history, tmp_path):

@@ -13,6 +13,7 @@ from collections import Counter
 
 from tests.support import verdict
 from tests.support.nightly import catalog
+from tests.support.nightly.catalog import selected
 from tests.support.nightly.history import NOT_RUN, PATH, History, current_commit_id
 from tests.support.nightly.jobs import TIERS, plan
 from tests.support.nightly.runner import run_job
@@ -32,8 +33,8 @@ def main():
         parser.error("--minutes needs a positive number")
     deadline_s = time.monotonic() + 60 * options.minutes
     _print("nightly: collecting the tests")
-    entries = selected(catalog.entries(), options.words)
-    if unmatched := [word for word in options.words if not selected(entries, [word])]:
+    entries = selected(catalog.entries(), options.words, TIERS)
+    if unmatched := [word for word in options.words if not selected(entries, [word], TIERS)]:
         parser.error(f"no test matches {' '.join(unmatched)}")
     history, found = History(PATH), []
     if not options.status:
@@ -56,17 +57,6 @@ def _parser():
     option("--minutes", type=float, default=240, help="the time budget (default: %(default)s)")
     option("--status", action="store_true", help="run nothing: print the failures and all files that have not run")
     return parser
-
-
-def selected(entries, words):
-    """Return the entries whose tier or name matches one of `words`, plus the tests that share a cluster with them."""
-    tiers, parts = set(words) & set(TIERS), set(words) - set(TIERS)
-    wanted = {
-        each.sequence or each.name
-        for each in entries
-        if not words or each.tier in tiers or any(part in each.name for part in parts)
-    }
-    return [each for each in entries if (each.sequence or each.name) in wanted]
 
 
 def run(jobs, history, new_seed, deadline_s):

@@ -42,15 +42,27 @@ class Entry(NamedTuple):
 
 def entries():
     """Return every test and command that a nightly run can execute. Exits with pytest's output if collection fails."""
-    return [*_collected(), *_commands()]
+    return [*collected(nightly_environment(0)), *_commands()]
 
 
-def _collected():
+def selected(entries, words, tier_names):
+    """Return the entries whose tier or name matches one of `words`, plus the tests that share a cluster with them."""
+    tiers, parts = set(words) & set(tier_names), set(words) - set(tier_names)
+    wanted = {
+        each.sequence or each.name
+        for each in entries
+        if not words or each.tier in tiers or any(part in each.name for part in parts)
+    }
+    return [each for each in entries if (each.sequence or each.name) in wanted]
+
+
+def collected(variables):
+    """Return pytest's tests in the profile that these environment variables choose."""
     with tempfile.NamedTemporaryFile() as listing:
         done = subprocess.run(
             [sys.executable, "-m", "pytest", "-qq", "--collect-only", f"--listing={listing.name}"],
             cwd=HOME,
-            env=os.environ | nightly_environment(0),
+            env=os.environ | variables,
             capture_output=True,
             text=True,
         )

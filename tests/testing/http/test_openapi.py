@@ -20,7 +20,7 @@ from pykraft.testing.http.openapi import document
 from pykraft.testing.http.rules import RULES
 from pykraft.testing.http.serve import all_tables
 from pykraft.testing.quorum_handle import Quorum
-from tests.support.profile import NIGHTLY
+from tests.support.profile import MANY_EXAMPLES, NIGHTLY
 from tests.testing.http.process import remote
 
 ROUTES = [route for table in all_tables() for route in table]
@@ -138,7 +138,7 @@ def test_fuzzed_requests_cause_no_server_error_or_schema_violation(q, same_examp
 
     def fuzz(route):
         operation = schema[route.path][route.method]
-        examples = (150 if NIGHTLY else 5) // (5 if ENDS_CONTROLLERS.fullmatch(route.path) else 1)
+        examples = (150 if MANY_EXAMPLES else 5) // (5 if ENDS_CONTROLLERS.fullmatch(route.path) else 1)
         can_be_invalid = route.fields and route.name != "delete_topic"  # Any text is a valid part of a path.
         for mode in schemathesis.GenerationMode if can_be_invalid else [schemathesis.GenerationMode.POSITIVE]:
             seeded = settings(

@@ -9,7 +9,7 @@ Every build sends a few request sequences on one release. The nightly run sends 
 import pytest
 
 from pykraft.lab.prepare import prepare
-from tests.support.profile import NIGHTLY, seeds
+from tests.support.profile import MANY_EXAMPLES, NIGHTLY, seeds
 from tests.wire.themes import themes
 from tests.wire.verdict import Verdict
 
@@ -35,7 +35,7 @@ def test_responses_differ_from_kafkas_only_in_the_documented_ways(tmp_path, them
             verdict.add(seed, theme.replay(pykraft, theme.recorder(kafka, pykraft.versions, seed).run()))
     assert not verdict.problems, "\n".join(verdict.problems[:20])
     assert verdict.compared >= 0.95 * verdict.sent, "listed differences end too many episodes early"
-    if NIGHTLY:
+    if MANY_EXAMPLES:
         assert verdict.compared >= theme.nightly_requests
         assert verdict.failing >= theme.nightly_failing
         assert verdict.keys >= theme.recorder.apis & pykraft.versions.keys() & kafka.versions.keys()

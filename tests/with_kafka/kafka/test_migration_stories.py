@@ -8,13 +8,13 @@ from tests.migration.procedures.generator import draw_story
 from tests.migration.procedures.mistakes import MISTAKES, ending
 from tests.migration.stories.comparison import compare
 from tests.migration.stories.recording import record, repeat
-from tests.support.profile import NIGHTLY, seeds
+from tests.support.profile import MANY_EXAMPLES, seeds
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", seeds(1, nightly=10))
 def test_a_generated_migration_matches_kafkas_apart_from_known_differences(lab, tmp_path, seed):
-    steps = 500 if NIGHTLY else 120
+    steps = 500 if MANY_EXAMPLES else 120
     server = lab.zookeeper(extra={"forceSync": "no"}).address
     recording = record(tmp_path / "kafka", server, lab.version, seed, steps)
 

@@ -18,11 +18,11 @@ from pykraft.lab.cluster import Lab
 from pykraft.lab.quorum import PYKRAFT
 from pykraft.protocol.uuids import ZERO_UUID
 from tests.lab.helpers import require_whole
-from tests.support.profile import NIGHTLY
+from tests.support.profile import MANY_EXAMPLES, NIGHTLY
 
 from .quorum_cluster import DEADLINE_S, Cluster, facts_when, until
 
-KILLS: Final = 25 if NIGHTLY else 3
+KILLS: Final = 25 if MANY_EXAMPLES else 3
 RELEASES: Final = {"3.9.1": "3.9-IV0", **({"4.4.0": "3.9-IV0", "3.4.1": "3.4-IV0"} if NIGHTLY else {})}
 """Maps each tested Kafka release to the metadata.version of the quorum that includes its controllers."""
 QUORUMS: Final = [(PYKRAFT, release, release) for release in RELEASES] + ([(PYKRAFT,) * 3] if NIGHTLY else [])

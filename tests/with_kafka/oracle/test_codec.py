@@ -25,13 +25,13 @@ from pykraft.protocol.message import AnyStruct, Message
 from tests.protocol.compiled import compiled
 from tests.protocol.strategies import drawn, filled, messages
 from tests.protocol.values import every_class, every_version
-from tests.support.profile import NIGHTLY
+from tests.support.profile import MANY_EXAMPLES, NIGHTLY
 
 from .codec_oracle import ask
 
 # Values drawn for each message and version, half of them with unknown tagged fields where the version has tagged
 # fields. Before them comes one that has something in every field, so that no name of a field goes unseen.
-VALUES: Final = 24 if NIGHTLY else 4
+VALUES: Final = 24 if MANY_EXAMPLES else 4
 EVERY_RELEASE: Final = tuple(releases()) if NIGHTLY else ("3.4.1", "3.9.1", "4.4.0")
 # The releases that are compared on all values. The others get only the value with every field set.
 ASKED_FOR_ALL: Final = EVERY_RELEASE if NIGHTLY else ("3.4.1", "3.9.1")

@@ -17,11 +17,11 @@ from pykraft.config.properties import LATIN_1, Properties
 from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
 from pykraft.server.settings import settings_from_config
 from tests.config.spellings import edit, noise, spell
-from tests.support.profile import FIRST_SEED, NIGHTLY
+from tests.support.profile import FIRST_SEED, MANY_EXAMPLES
 from tests.with_kafka.oracle.config_files import OF_LISTENERS, SCALARS, Generator
 from tests.with_kafka.oracle.config_oracle import read_by_kafka
 
-FILES = 2_000 if NIGHTLY else 300
+FILES = 2_000 if MANY_EXAMPLES else 300
 TEXTS = ("authorizer.class.name", "zookeeper.connect", "delegation.token.secret.key", "password.encoder.secret")
 FIELDS = ["node.id", "zookeeper.metadata.migration.enable", *(key for key in SCALARS if key in SETTINGS), *TEXTS]
 KEYS = [*FIELDS, *OF_LISTENERS]

@@ -15,11 +15,11 @@ from pykraft.controller.errors import ApiError
 from pykraft.image.model import TopicPartition
 from pykraft.lab import jars
 from tests.support.jvm import quick_java
-from tests.support.profile import FIRST_SEED, NIGHTLY
+from tests.support.profile import FIRST_SEED, MANY_EXAMPLES
 
 SOURCE = Path(__file__).parent / "ConsumerGroupOracle.java"
 UTF_8 = "-Dfile.encoding=UTF-8", "-Dstdout.encoding=UTF-8"
-CASES = 20_000 if NIGHTLY else 2_000
+CASES = 20_000 if MANY_EXAMPLES else 2_000
 NAMES = ["a", "ab", "aab", "A", "b.a", "a-1", "a_1", "12", "__a", "k", "aa", "abab", "aaa", "É", "λ", "{", "]"]
 PIECES = (
     r"a a a b 1 _ - . . * * + ? | | ( ) ( ) ^ $ [ ] { } \ (?i) (?: (?i: (?s) (?U) (?m) (?P<n> (?<m> (?= (?-i) *? {2} "

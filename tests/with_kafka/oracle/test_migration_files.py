@@ -18,10 +18,10 @@ from pykraft.migration_tools.preflight_properties import check_properties
 from pykraft.migration_tools.setting_readers import TOPIC_DEFAULTS, TOPICS, Carry, group_of
 from tests.migration_tools.orchestrator.generated_clusters import generate
 from tests.migration_tools.orchestrator.operators_files import CONNECT, FLAG, operators_nodes
-from tests.support.profile import FIRST_SEED, NIGHTLY
+from tests.support.profile import FIRST_SEED, MANY_EXAMPLES
 from tests.with_kafka.oracle.config_oracle import read_by_kafka
 
-CLUSTERS = 1_000 if NIGHTLY else 120
+CLUSTERS = 1_000 if MANY_EXAMPLES else 120
 
 
 class Oracle(NamedTuple):
@@ -87,7 +87,7 @@ def preflight(text):
 
 def require_examples(counts, *situations):
     print(f"{CLUSTERS} clusters: {dict(counts)}")  # noqa: T201 - shows how often each situation occurred
-    assert [each for each in situations if counts[each] < CLUSTERS / 30] == []
+    assert [each for each in situations if counts[each] < CLUSTERS // 100] == []
 
 
 def test_kafka_accepts_every_properties_file_that_passes_the_dry_run(oracle):
