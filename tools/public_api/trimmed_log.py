@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Any, Final
 
 from tools.public_api.samples import CLUSTER_ID, TIMEOUT_S, run
 
@@ -18,7 +18,7 @@ def store_trimmed_log() -> None:
     from pykraft.testing import controller, simulated_brokers
 
     root = Path("trimmed")
-    settings = {"cluster_id": CLUSTER_ID, "metadata_log_max_record_bytes_between_snapshots": 1}
+    settings: dict[str, Any] = {"cluster_id": CLUSTER_ID, "metadata_log_max_record_bytes_between_snapshots": 1}
     with controller(data_directory=root, **settings) as c, simulated_brokers(c, 2):
         c.create_topic("orders", assignments=[[2, 3]], configs={"retention.ms": 1})
         c.fence(2, hold=True)
@@ -34,7 +34,7 @@ def store_trimmed_log() -> None:
     for checkpoint in sorted(root.glob("*/*.checkpoint"))[:-1]:
         checkpoint.unlink()
     (segment,) = root.glob("*/*.log")
-    position = open_log(root).place_of(start).position
+    position = open_log(root).reader.place_of(start).position
     segment.with_name(f"{start:020}.log").write_bytes(segment.read_bytes()[position:])
     segment.unlink()
 
