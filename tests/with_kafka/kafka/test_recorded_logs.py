@@ -38,16 +38,19 @@ def offsets_in_file_names(node, suffix):
 
 
 def elect_uncleanly(node, cluster_id):
-    """Act as two brokers, of which the one that is out of sync returns first."""
+    """Act as two brokers, of which the one that is out of sync returns first. Return an offset after that election.
+
+    Before the election, the registrations of a third broker with a long rack fill the first segment.
+    """
     with BlockingConnection("127.0.0.1", node.port, "test", DEADLINE_S) as connection:
 
         def ask(request, version):
             return connection.ask(request, version, response_class(request.API_KEY))
 
-        def register(key):
+        def register(key, rack=None):
             request = BrokerRegistrationRequestData(key, cluster_id, bytes([key]) * 16, log_dirs=[bytes([key]) * 16])
             request.listeners = [Listener("PLAINTEXT", "127.0.0.1", key)]
-            request.features = [Feature("metadata.version", 1, 21)]
+            request.features, request.rack = [Feature("metadata.version", 1, 21)], rack
             return until(lambda: max(ask(request, 3).broker_epoch, 0), f"broker {key} is registered")
 
         def set_fenced(key, is_fenced):
@@ -60,37 +63,40 @@ def elect_uncleanly(node, cluster_id):
         orders.configs = [creation.CreatableTopicConfig("unclean.leader.election.enable", "true")]
         assert not ask(creation.CreateTopicsRequestData([orders]), 7).topics[0].error_code
         set_fenced(2, True)
-        until(lambda: len(offsets_in_file_names(node, ".log")) > 1, "Kafka has begun a second segment")
+        until(
+            lambda: register(4, "r" * 30_000) and offsets_in_file_names(node, ".log")[-1],
+            "Kafka has begun a second segment",
+        )
         set_fenced(3, True)
         set_fenced(2, False)
+        return register(5)  # A new broker's epoch is the offset of its registration.
 
 
 def test_diagnose_names_an_unclean_election_after_kafka_has_trimmed_the_log(lab):
-    """Kafka trims its log once a minute. By then, the election's segment is the active one and stays."""
+    """Kafka trims its log once a minute. The election's segment stays, because NoOpRecords need hours to fill it."""
     settings = {
-        "metadata.log.segment.ms": 36_000,
+        "metadata.log.segment.min.bytes": 2**20,
+        "metadata.log.segment.bytes": 2**20,
         "metadata.log.max.snapshot.interval.ms": 2000,
         "metadata.max.retention.bytes": 1,
         "broker.session.timeout.ms": 600_000,
     }
     node = lab.kraft_controller(1, cluster_id := new_cluster_id(), extra=settings)
-    elect_uncleanly(node, cluster_id)
-    data = node.folder / "data"
-    [election] = [each.offset for each in open_log(data).history() if each.kind == "unclean-election"]
-    until(lambda: offsets_in_file_names(node, ".checkpoint")[0] > election, "Kafka has deleted the earlier snapshots")
+    later = elect_uncleanly(node, cluster_id)
+    until(lambda: offsets_in_file_names(node, ".log")[0], "Kafka has deleted the first segment")
+    until(lambda: offsets_in_file_names(node, ".checkpoint")[0] > later, "Kafka has deleted the earlier snapshots")
     node.stop()
-    trimmed = open_log(data)
-    assert 0 < trimmed.start_offset < election
-    assert ("unclean-election", "orders", election) in [
-        (each.kind, each.topic, each.offset) for each in trimmed.diagnose()
-    ]
+    trimmed = open_log(node.folder / "data")
+    (election,) = (each for each in trimmed.diagnose() if each.kind == "unclean-election")
+    assert election.topic == "orders"
+    assert 0 < trimmed.start_offset < election.offset < later
 
 
-def run_recipe(log, folder, *, starts_at_end):
-    """Run the guide's test as printed, with its three constants set for broker 2 of Kafka 4.1.2."""
+def run_recipe(log, folder, *, starts_at_end, release="4.1.2"):
+    """Run the guide's test as printed, with its three constants set for broker 2 of a Kafka release."""
     [block], recipe = re.findall(r"```python\n(# needs Java\n.*?)```", GUIDE.read_text("utf-8"), re.DOTALL), {}
     exec(block, recipe)
-    recipe.update(LOG=log, RELEASE="4.1.2", BROKER_ID=2)
+    recipe.update(LOG=log, RELEASE=release, BROKER_ID=2)
     with ExitStack() as stack:
         recipe["test_the_log_does_not_harm_the_broker"](
             lambda *arguments, **options: stack.enter_context(replay(*arguments, **options)), folder, starts_at_end
@@ -103,6 +109,24 @@ def test_the_recipe_names_the_step_whose_fault_the_broker_only_logs(tmp_path):
         c.stop()
     with pytest.raises(AssertionError, match=r"segment\.bytes"):
         run_recipe(tmp_path / "log", tmp_path / "kafka", starts_at_end=False)
+
+
+REJECTED_DEFAULTS = {
+    "KAFKA-20890": [{"message.max.bytes": 5000}, {"num.replica.fetchers": 2}, {"num.replica.fetchers": 4}],
+    "KAFKA-16368": [{"log.segment.bytes": 500_000}],
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("starts_at_end", [False, True])
+@pytest.mark.parametrize("bug", REJECTED_DEFAULTS)
+def test_the_recipe_shows_the_error_of_a_broker_that_rejects_a_cluster_default(tmp_path, bug, starts_at_end):
+    with controller(release="3.9", data_directory=tmp_path / "log") as c, simulated_brokers(c, [2]):
+        for configs in REJECTED_DEFAULTS[bug]:
+            c.alter_configs(configs, broker="default")
+        c.stop()
+    with pytest.raises(AssertionError, match=f" ERROR .*{re.escape(*configs)}"):
+        run_recipe(tmp_path / "log", tmp_path / "kafka", starts_at_end=starts_at_end, release="4.4.0")
 
 
 def record_clearing_of_elr(data, *, deletes_topic):
