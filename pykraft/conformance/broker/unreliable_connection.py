@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final
 
 import trio
 
 from pykraft.common.address import HostPort
+from pykraft.common.ports import open_listeners
 from pykraft.conformance.broker.cluster import TIMEOUT_MS
 from pykraft.conformance.broker.forwarding import leader_of_quorum
 from pykraft.conformance.broker.mutants import gives_up
@@ -153,7 +153,7 @@ async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
             nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
-        listeners = await nursery.start(partial(trio.serve_tcp, relay, 0, host=host))
+        listeners = await nursery.start(trio.serve_listeners, relay, await open_listeners(host, 0))
         task_status.started(f"{host}:{listeners[0].socket.getsockname()[1]}")
 
 

@@ -12,6 +12,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.broker.broker import SimulatedBroker
+from pykraft.common.ports import open_listeners
 from pykraft.conformance.case import (
     FailedError,
     Level,
@@ -527,7 +528,7 @@ async def lists_brokers(migration: MigrationRun) -> None:
 )
 async def spares_kraft_brokers(migration: MigrationRun) -> None:
     broker = await migration.controller.broker()
-    (listener,) = await trio.open_tcp_listeners(0, host=broker.address[0])
+    (listener,) = await open_listeners(broker.address[0], 0)
     async with listener:
         broker.address = listener.socket.getsockname()
         with setting_up("unfencing a broker"):
