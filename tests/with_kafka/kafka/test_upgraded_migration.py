@@ -10,10 +10,12 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.lab.facts import read_tree
 from pykraft.migration_tools.links import Link
+from pykraft.testing.migration.nodes import edit_config
 from tests.lab.helpers import require_whole
 from tools.release_history.commits import unpack
 from tools.release_history.releases import since
 
+from .manual_migration import manual_migration
 from .orchestrated_cluster import FIRST_CONTROLLER, orchestrated, until
 from .sites.designs import Design
 from .sites.site import running_site
@@ -91,3 +93,21 @@ def test_a_rollback_succeeds_where_0_4_0_stalls_because_brokers_reject_the_contr
         site.expect_outage()
         assert site.run("rollback"), site.output
         site.require_healthy("afterwards")
+
+
+def test_a_rollback_names_the_setting_without_which_0_14_0_has_left_a_broker_down(tmp_path, capsys):
+    released = extract("0.14.0", tmp_path / "released")
+    with manual_migration(tmp_path / "lab") as migration:
+        migration.migrate(keeps_zookeeper_settings=False)
+        rollback = ["migration", "rollback", migration.plan, "--approve", "never", "--timeout"]
+        assert subprocess.run([*released, *rollback, "45"], check=False).returncode == 1
+        (down,) = [broker for broker in migration.nodes.brokers if not migration.nodes.runs(broker)]
+        path, restarts = migration.nodes.path(down), migration.nodes.restarts.total()
+        capsys.readouterr()
+        assert main([*rollback, "15"]) == 1
+        assert f"{path} has no zookeeper.connect" in capsys.readouterr().err
+        assert migration.nodes.restarts.total() == restarts
+        edit_config(path, migration.originals[down])
+        assert main([*rollback, "180"]) == 0
+        assert migration.zookeeper_settings() == migration.originals
+        migration.require_writes()
