@@ -25,6 +25,7 @@ from pykraft.lab.process import EventProcess, Process
 from pykraft.server.container.environment import ROOT
 from pykraft.zookeeper import paths
 from tests.docs.compose_file import BROKERS, SERVICES, mounted_files, start_order, volumes
+from tests.support.admin_calls import call_controller
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.nightly
@@ -108,7 +109,7 @@ def write_through_the_controller(project, topic):
     client = {"bootstrap.servers": project.address("broker-0", 9092)}
     admin = AdminClient(client)
     new = NewTopic(topic, 1, replica_assignment=[[0, 1, 2]], config={"min.insync.replicas": "3"})
-    admin.create_topics([new], request_timeout=TIMEOUT_S)[topic].result()
+    call_controller(admin.create_topics, [new], request_timeout=TIMEOUT_S)
     errors, producer = [], Producer(client)
     producer.produce(topic, b"x", on_delivery=lambda error, _: errors.append(error))
     producer.flush(TIMEOUT_S)
