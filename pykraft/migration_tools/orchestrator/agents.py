@@ -30,14 +30,7 @@ from pykraft.migration_tools.orchestrator.managed_node import ChangeError, Comma
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
 from pykraft.migration_tools.orchestrator.runner import Outcome, Reporter, Runner, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
-from pykraft.migration_tools.orchestrator.steps import (
-    GOALS,
-    Action,
-    Phase,
-    Step,
-    can_refuse_for_files,
-    file_problems_ahead,
-)
+from pykraft.migration_tools.orchestrator.steps import GOALS, Action, Phase, Step, file_problems_ahead
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
 from pykraft.migration_tools.setting_readers import SECRET
@@ -222,15 +215,9 @@ class AgentsCluster(PlannedCluster):
             return any(report.revision < znodes.CHECKS_FILES_SINCE for report in (await self.reports()).values())
         return False
 
-    def refusals_for_old_agents(self, state: ClusterState, phases: Sequence[Phase]) -> tuple[Reason, ...]:
-        """Return the problems of files for which the agents must lose their goal, since an old one would ignore them.
-
-        The agents keep the goal of a rollback until ZooKeeper has taken over.
-        """
-        is_takeover_due = state.is_claimed and not can_refuse_for_files(state, phases)
-        if is_takeover_due or not self._agents_before(znodes.CHECKS_FILES_SINCE):
-            return ()
-        return file_problems_ahead(state, phases)
+    def problems_for_old_agents(self, state: ClusterState, phases: Sequence[Phase]) -> tuple[Reason, ...]:
+        """Return the problems of the nodes' later files, if an agent that would ignore them can become the leader."""
+        return file_problems_ahead(state, phases) if self._agents_before(znodes.CHECKS_FILES_SINCE) else ()
 
     def too_old_for(self, step: Step) -> str | None:
         """Return an error message if the target node's agent is too old to execute `step`, otherwise None."""

@@ -34,7 +34,7 @@ from pykraft.migration_tools.orchestrator.config_check import ConfigCheck
 from pykraft.migration_tools.orchestrator.discarded_logs import DiscardedLogs
 from pykraft.migration_tools.orchestrator.failover import brokers_not_following
 from pykraft.migration_tools.orchestrator.following_check import FollowingCheck
-from pykraft.migration_tools.orchestrator.last_change import is_log_unread, with_last_change
+from pykraft.migration_tools.orchestrator.last_change import is_last_change_a_stop, is_log_unread, with_last_change
 from pykraft.migration_tools.orchestrator.lock import MigrationLock, read_state
 from pykraft.migration_tools.orchestrator.managed_node import CommandError, Execute, ManagedNode
 from pykraft.migration_tools.orchestrator.node_change import NodeChange, commands_of
@@ -250,7 +250,12 @@ class PlannedCluster:
             with suppress(NodeRequestError):
                 state = await self._with_hazards(state, None)
         behind = await self._brokers_behind(port, state)
-        return msgspec.structs.replace(state, behind=behind, is_log_unread=is_log_unread(state, self.lock.state))
+        return msgspec.structs.replace(
+            state,
+            behind=behind,
+            is_log_unread=is_log_unread(state, self.lock.state),
+            is_last_change_a_stop=is_last_change_a_stop(state, self.lock.state),
+        )
 
     async def _with_forward_checks(self, port: ZooKeeperPort, state: ClusterState) -> ClusterState:
         """Add the hazards, and make the slow comparisons that are due after each broker's restart in KRaft mode."""
@@ -540,7 +545,9 @@ class PlannedCluster:
         """Return the reasons why a node would not start with its file for `mode`, unless the plan accepts them."""
         files = self.files
         return [
-            Wait.REJECTED_FILE(node=node, mode=mode.label, finding=str(each), where=files.sources(node.node_id))
+            Wait.REJECTED_FILE(
+                node=node, mode=mode.label, finding=str(each), where=files.files_to_correct(node.node_id, mode, each)
+            )
             for each in files.start_blockers(node.node_id, mode, self._metadata_version)
             if not self.acceptances.accepts(each.id)
         ]

@@ -81,6 +81,7 @@ _START_CHECKS: Final = {
     (Kind.CONTROLLER, Mode.MIGRATION): start_checks.CONTROLLER,
     (Kind.CONTROLLER, Mode.KRAFT): start_checks.CONTROLLER,
 }
+_ABOUT_IDS: Final = (Code.BROKER_ID, Code.GENERATED_BROKER_ID, Code.NODE_ID)
 _RELEASE_OPTION: Final = re.compile(r"""--release-version[ =]+['"\\]*(\d[\w.-]*)""")
 _CLUSTER_ID_OPTION: Final = re.compile(r"""--cluster-id[ =]+['"\\]*([\w-]{22})(?![\w-])""")
 _VOTER_OPTIONS: Final = re.compile(r"--standalone|--initial-controllers|\s-[sI]\b")
@@ -166,17 +167,24 @@ class ClusterFiles:
             found.append(blocker(Code.METADATA_VERSION, name, problem, f"set {IBP}={metadata_version.text}"))
         return found
 
-    def sources(self, node_id: int) -> str:
-        """Return the names of the files from which a node's next file is made, for an operator who has to edit them."""
+    def files_to_correct(self, node_id: int, mode: Mode, finding: Finding) -> str:
+        """Return the names of the files in which an operator can correct a finding about a node's file for `mode`."""
         node = self._nodes[node_id]
         nodes = self._plan.of(node.kind)
-        path = nodes.path(node_id)
+        path, host = nodes.path(node_id), " on the node's host" if self._plan.agents else ""
+        backup = path + BEFORE_MIGRATION
+        if mode is Mode.ZOOKEEPER and finding.code is Code.CONTROLLER_LISTENER_NAMES:
+            return backup + host
         names = [path + DUE] if node.is_due else []
         if nodes.fetch is not None:
             names.append("the file on the node's host")
-        host = " on the node's host" if self._plan.agents else ""
-        backup = "" if node.before is None else f", or {path}{BEFORE_MIGRATION} if the value comes from there"
-        return f"{' and '.join(names) or path}{host}{backup}"
+        current = f"{' and '.join(names) or path}{host}"
+        # The backup always supplies the ids. It supplies other settings only for a node that leaves KRaft mode.
+        is_about_id = finding.code in _ABOUT_IDS or finding.id.endswith((":broker.id", ":node.id"))
+        leaves_kraft_mode = node.mode(runs=True) is Mode.KRAFT and mode is not Mode.KRAFT
+        if node.before is not None and (is_about_id or leaves_kraft_mode):
+            return f"{current}, or {backup} if the value comes from there"
+        return current
 
     def findings(self, facts: SurveyedCluster, client: KafkaConfig | None) -> list[Finding]:
         """Check every file that a migration and its rollback would write, and the plan's `format` command.

@@ -88,6 +88,12 @@ def is_log_unread(state: ClusterState, shared: SharedState) -> bool:
         return False
     if not zookeeper.controller.is_kraft or not zookeeper.migration.initial_migration_complete:
         return False
-    if (last := shared.last) is None:  # A stored state without `last` has only the time of a change.
+    if shared.last is None:  # A stored state without `last` has only the time of a change.
         return not (shared.changed_s and has_stopped_voter(state.nodes, None))
-    return not any(node.node_id == last.node_id and last.is_stop(node.kind) for node in state.nodes)
+    return not is_last_change_a_stop(state, shared)
+
+
+def is_last_change_a_stop(state: ClusterState, shared: SharedState) -> bool:
+    """Return whether the last change of a node was a rollback's stop of a controller."""
+    last = shared.last
+    return last is not None and any(node.node_id == last.node_id and last.is_stop(node.kind) for node in state.nodes)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.migration_tools.findings import Finding, blockers
@@ -57,6 +58,10 @@ LOOK_INTERVAL_S: Final = 15.0
 """The interval at which the CLI polls the cluster while agents do the work, to show what they are waiting for."""
 REFUSED_BY_AGENTS: Final = (
     "the agents have refused the goal: check their output, and restart them if you have edited the plan"
+)
+_KEEP_RUNNING: Final = (
+    "an agent is older than pykraft 0.15, and would restart that node all the same. Keep this command running: it"
+    " withdraws the agents' goal as soon as the cluster has a controller"
 )
 _ABOUT_TO_STEP: Final = "the agents are about to take the next step"
 
@@ -112,6 +117,7 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
     await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
     changed_s, since_s, looked_s = None, trio.current_time(), -math.inf
     errors: Sequence[str] = ()
+    is_urgent = False
     trend = BacklogTrend(timeout_s)
     failing: tuple[int, Mode] | None = None
     while trio.current_time() - since_s < timeout_s:
@@ -130,11 +136,11 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
             changed_s, since_s, failing = state.changed_s, trio.current_time(), None
             trend = BacklogTrend(timeout_s)
             progress.begin()
-        if is_news or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
+        if is_news or is_urgent or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
             step, looked_s = await _look(cluster, phases, progress), trio.current_time()
             if step.action is Action.REFUSE and await cluster.has_old_agent():
                 return await _withdraw(port, goal, step, progress)
-            step = trend.advised(step, looked_s)
+            step, is_urgent = trend.advised(step, looked_s), step.is_urgent
             if failing is None and state.node_id is not None and cluster.failures():
                 failing, since_s = (state.node_id, state.mode), looked_s
             if step.wait_s > timeout_s:
@@ -164,7 +170,11 @@ async def _withdraw(port: ZooKeeperPort, goal: str, step: Step, progress: Progre
 
 
 async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress) -> Step:
-    """Poll the cluster without the lock, update `progress`, and return the step that the agents should take next."""
+    """Poll the cluster without the lock, update `progress`, and return the step that the agents should take next.
+
+    If an old agent could give a node a wrong file, the step is a refusal. The cluster first needs a controller, though:
+    until then the step is marked as urgent, so that the caller polls again at once.
+    """
     try:
         state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
     except (NodeRequestError, SettingsError, ZooKeeperError) as error:
@@ -175,9 +185,12 @@ async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progr
     # A further restart stays among the changes that are left until its broker is back.
     progress.number = max(progress.number, progress.total - left + (step.node is not None))
     progress.phase = step.phase
-    if refusals := cluster.refusals_for_old_agents(state, phases):
-        return Step(Action.REFUSE, step.phase, reasons=refusals)
-    return step
+    if not (problems := cluster.problems_for_old_agents(state, phases)):
+        return step
+    if state.has_no_controller or (state.is_claimed and state.is_last_change_a_stop):
+        progress.warn([*problems, _KEEP_RUNNING])
+        return replace(step, is_urgent=True)
+    return Step(Action.REFUSE, step.phase, reasons=problems)
 
 
 async def _differences(cluster: AgentsCluster) -> list[Finding]:

@@ -92,7 +92,7 @@ class NodeProperties(msgspec.Struct, frozen=True):
     def is_kraft_broker_with_flag(self) -> bool:
         """Whether a broker's file of KRaft mode still has the migration flag set to true, which Kafka ignores."""
         config = parse(self.text)
-        return config.process_roles == {"broker"} and is_enabled(config.known.get(MIGRATION_FLAG, ""))
+        return _is_kraft_broker(config) and is_enabled(config.known.get(MIGRATION_FLAG, ""))
 
     def text_for(self, mode: Mode, given: Mapping[str, str], zookeeper: str) -> str:
         """Return the node's server.properties for `mode`; see `in_mode` for the arguments. Raises SettingsError."""
@@ -122,11 +122,16 @@ def parse(text: str) -> KafkaConfig:
 
 def mode_of(settings: KafkaConfig) -> Mode:
     """Return the mode in which Kafka starts a node with these settings. Raises ConfigError."""
-    if settings.process_roles == {"broker"}:  # Such a node ignores the migration flag.
+    if _is_kraft_broker(settings):  # Such a node ignores the migration flag.
         return Mode.KRAFT
     if settings.boolean(MIGRATION_FLAG):
         return Mode.MIGRATION
     return Mode.KRAFT if settings.process_roles else Mode.ZOOKEEPER
+
+
+def _is_kraft_broker(settings: KafkaConfig) -> bool:
+    """Return whether a file shows that its node has only the role broker. A config provider can hide that."""
+    return "process.roles" not in settings.unknown and settings.process_roles == {"broker"}
 
 
 def controller_addresses(controller: Mapping[str, str]) -> list[str]:

@@ -103,6 +103,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses of running controllers that do not listen."""
     is_log_unread: bool = False
     """Whether a rollback has yet to compare the log with ZooKeeper, and cannot read the log."""
+    is_last_change_a_stop: bool = False
+    """Whether a rollback has stopped a controller, and has changed no other node since."""
     following: Following = msgspec.field(default_factory=Following)
     """The result of checking whether the brokers follow the active controller."""
     file_problems: Callable[[NodeState, Mode], Sequence[Reason]] = lambda _node, _mode: ()
@@ -121,10 +123,6 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def has_begun_finalizing(self) -> bool:
         return self.is_final or any(node.mode is Mode.KRAFT for node in self.controllers)
-
-    @property
-    def has_kraft_broker(self) -> bool:
-        return any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in self.nodes)
 
     @property
     def is_dual_write(self) -> bool:

@@ -33,14 +33,7 @@ from pykraft.migration_tools.orchestrator.gates import (
     wrong_log_problems,
 )
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.state import (
-    ClusterState,
-    NodeState,
-    died,
-    has_stopped_voter,
-    is_down,
-    without_effect,
-)
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, died, is_down, without_effect
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.status import UNKNOWN_EPOCH, StageName, StageState, may_miss_a_voter, reassigning, stages
 
@@ -204,7 +197,8 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     stops_a_node = step.action is Action.CHANGE and step.node is not None and step.node.runs
     if stops_a_node or (step.action is Action.DONE and BEGIN_DUAL_WRITE in phases):
         found += unchecked_warnings(state, step.node)
-    if stops_a_node and step.node is not None and step.phase == LAST_REVERSIBLE and not state.has_kraft_broker:
+    has_kraft_broker = any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in state.nodes)
+    if stops_a_node and step.node is not None and step.phase == LAST_REVERSIBLE and not has_kraft_broker:
         found += idle_warnings(state, step.node)
     return [*found, *membership.rollback_warnings(state)] if phases is ROLLBACK else found
 
@@ -240,16 +234,13 @@ def file_problems_ahead(state: ClusterState, phases: Sequence[Phase]) -> tuple[R
     return tuple(dict.fromkeys(reason for phase, node in changes for reason in state.file_problems(node, phase.mode)))
 
 
-def can_refuse_for_files(state: ClusterState, phases: Sequence[Phase]) -> bool:
-    """Return whether a run may end now because of a file that a node gets later.
+def _can_refuse_rollback(state: ClusterState) -> bool:
+    """Return whether a rollback may still be refused because of a file that a node gets later.
 
-    That is not so in a rollback that has stopped a controller, or whose cluster has none. ZooKeeper takes over first.
+    Once the rollback has stopped a controller, or if the cluster has none, it goes on until that node's turn.
     """
-    if phases is not ROLLBACK:
-        return True
-    # A rollback stops no controller while a broker is in KRaft mode.
-    has_begun_takeover = has_stopped_voter(state.nodes, state.status) and not state.has_kraft_broker
-    return not (state.has_no_controller or has_begun_takeover)
+    are_all_stopped = all(node.mode is Mode.ZOOKEEPER for node in state.controllers)
+    return not (state.has_no_controller or state.is_last_change_a_stop or are_all_stopped)
 
 
 def _next_with_any_file(state: ClusterState, phases: Sequence[Phase]) -> Step:
@@ -272,7 +263,7 @@ def _for_other_nodes(state: ClusterState, phases: Sequence[Phase]) -> Step | Non
         # A node that does not start with its new settings gets the former ones first.
         is_failed = any(node.is_starting and not node.runs for node in state.nodes)
         refusals = () if is_failed else tuple(membership.rollback_refusals(state))
-        if not is_failed and not state.without_backup and can_refuse_for_files(state, phases):
+        if not is_failed and not state.without_backup and _can_refuse_rollback(state):
             refusals += file_problems_ahead(state, phases)
     else:
         refusals = tuple(membership.forward_refusals(state, finalizes=phases[-1] is FINALIZE))

@@ -48,7 +48,7 @@ class LaggingCluster:
     async def has_old_agent(self):
         return False
 
-    def refusals_for_old_agents(self, state, phases):
+    def problems_for_old_agents(self, state, phases):
         return ()
 
     def too_old_for(self, step):

@@ -1,5 +1,6 @@
 """Runs and rollbacks of simulated nodes whose properties files an operator has edited."""
 
+import math
 from functools import partial
 from pathlib import Path
 
@@ -76,14 +77,19 @@ class Operator:
     def modes(self):
         return [self.nodes.mode(broker) for broker in (1, 2)]
 
-    def has_zookeeper_controller(self):
-        return b'"brokerid":3000' not in self.migration.zookeeper.get("/controller")
+    async def have_agents_reported(self):
+        return all(report_path(each) in self.nodes.zookeeper.tree.nodes for each in (1, 2, CONTROLLER))
+
+    def is_zookeeper_released(self):
+        """Return whether KRaft has given up /controller. A broker may not have created it again yet."""
+        holder = self.nodes.zookeeper.tree.nodes.get("/controller")
+        return holder is None or b'"brokerid":3000' not in holder.data
 
 
 @pytest.fixture
 def operator_at(migrated, monkeypatch):
     poll_quickly(monkeypatch)
-    return lambda stage: Operator(migrated(stage))
+    return lambda stage, **options: Operator(migrated(stage, **options))
 
 
 @pytest.mark.parametrize(
@@ -120,7 +126,18 @@ def test_a_rollback_is_refused_before_its_first_change_if_a_broker_would_not_sta
 def test_a_rollback_does_not_refuse_a_value_from_a_config_provider(operator_at):
     operator = operator_at("dual-write")
     operator.edit(2, {"config.providers": "env", CONNECT: "${env:ZOOKEEPER}", TIMEOUT: "${env:TIMEOUT}"})
+    operator.edit(CONTROLLER, {"config.providers": "env", "process.roles": "${env:ROLES}"})
     assert operator.dry_run() == ""
+
+
+def test_a_rollback_is_refused_although_a_controller_that_was_started_by_hand_is_down(operator_at):
+    operator = operator_at("dual-write", controllers=3)
+    follower = next(each for each in (3000, 3001) if each != operator.migration.controller.node_id)
+    Path(f"{operator.nodes.path(follower)}.before-migration").unlink()
+    operator.nodes.operate("stop", follower)
+    operator.edit(2, {"controller.listener.names": "CONTROLLER"}, ".before-migration")
+    assert (operator.run(), operator.nodes.restarts) == ("refused", {})
+    assert "correct broker-2.properties.before-migration, and run again" in operator.lines[-1]
 
 
 @pytest.mark.parametrize("is_quorum_lost", [False, True], ids=["after the controller's stop", "without a controller"])
@@ -133,7 +150,7 @@ def test_zookeeper_takes_over_before_a_rollback_halts_at_the_broker_with_a_wrong
     operator.edit(2, {CONNECT: None})
     assert NO_ADDRESS in operator.dry_run(accept=("log-unreadable",))
     assert operator.run(accept=("log-unreadable",), until=NO_ADDRESS) is None
-    assert operator.has_zookeeper_controller()
+    assert operator.is_zookeeper_released()
     assert (operator.nodes.runs(2), operator.nodes.restarts[2], operator.nodes.mode(2)) == (True, 0, Mode.MIGRATION)
     operator.edit(2, {CONNECT: "in-memory:2181"})
     assert (operator.run(), operator.modes()) == ("reached", [Mode.ZOOKEEPER] * 2)
@@ -160,7 +177,7 @@ def test_a_rollback_names_the_file_of_a_broker_that_is_down_without_an_address(o
         operator.edit(2, {CONNECT: None}, each)
     operator.execute = operator.nodes.execute
     assert operator.run(until=NO_ADDRESS) is None
-    assert f"correct broker-2.properties{suffix}," in operator.lines[-1]
+    assert f"correct broker-2.properties{suffix}, and run again" in operator.lines[-1]
     assert not operator.nodes.runs(2)
     operator.edit(2, {CONNECT: "in-memory:2181"}, suffix)
     assert (operator.run(), operator.modes()) == ("reached", [Mode.ZOOKEEPER] * 2)
@@ -224,11 +241,8 @@ def test_old_agents_get_the_goal_of_a_rollback_only_if_they_would_write_the_righ
         goals.append(phases)
         return new_runner(_cluster, _executor, phases, **options)
 
-    async def have_reported():
-        return all(report_path(each) in operator.nodes.zookeeper.tree.nodes for each in (1, 2, CONTROLLER))
-
     async def use(set_goal):
-        assert await async_poll(have_reported, DEADLINE_S)
+        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
         result = await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)
         assert result.outcome == ("refused" if reason else "reached")
 
@@ -237,3 +251,41 @@ def test_old_agents_get_the_goal_of_a_rollback_only_if_they_would_write_the_righ
     if reason:
         assert reason in operator.lines[-1]
         assert (goals, operator.nodes.restarts) == ([], {})
+
+
+def test_old_agents_keep_the_goal_of_a_rollback_only_until_zookeeper_has_taken_over(operator_at, monkeypatch):
+    """The agents here ignore the files' problems as old ones do, and the command's regular poll comes too late."""
+    operator = operator_at("dual-write")
+    operator.nodes.plan = replace(operator.plan, settle_s=DEADLINE_S, accept=("log-unreadable",))
+    Path(f"{operator.nodes.path(CONTROLLER)}.before-migration").unlink()
+    operator.nodes.operate("stop", CONTROLLER)
+    operator.edit(2, {CONNECT: None})
+
+    def file_problems(cluster, node, mode, check=agents.AgentsCluster.file_problems):
+        return check(cluster, node, mode) if cluster.own is None else []
+
+    async def use(set_goal):
+        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
+        assert (await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)).outcome == "refused"
+
+    monkeypatch.setattr(agents, "REVISION", 2)
+    monkeypatch.setattr(agents.AgentsCluster, "file_problems", file_problems)
+    monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.LOOK_INTERVAL_S", math.inf)
+    with_agents(operator.nodes, use, "back")
+    assert operator.is_zookeeper_released()
+    assert operator.nodes.restarts == {}
+    assert NO_ADDRESS in operator.lines[-1]
+    assert "Keep this command running" in str(operator.lines)
+
+
+def test_the_command_warns_that_an_old_agent_misjudges_the_mode_of_another_node(operator_at, monkeypatch):
+    operator = operator_at("kraft-brokers")
+    operator.edit(2, {FLAG: "true", CONNECT: "in-memory:2181"})
+
+    async def use(set_goal):
+        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
+        await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)
+
+    monkeypatch.setattr(agents, "REVISION", 2)
+    with_agents(operator.nodes, use, "back")
+    assert "misjudges the mode of broker 2" in str(operator.lines)
