@@ -161,3 +161,28 @@ def test_an_unclean_election_is_advised_only_with_a_stop_of_the_replica_that_wou
         incident.assign("orders", directory)
     before, _, _ = repair(incident.log.path).partition("--election-type unclean")
     assert ("stop broker 1" in before) == is_running
+
+
+@pytest.mark.parametrize("is_unfenced", [False, True])
+def test_the_advice_keeps_a_broker_without_the_partitions_directory_from_being_elected(tmp_path, is_unfenced):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    if is_unfenced:
+        incident.register(NEW)
+        incident.log.roll()
+        incident.unfence()
+    else:
+        incident.log.roll()
+        incident.register(NEW)
+    before_the_election = repair(incident.trimmed()).partition("--election-type unclean")[0]
+    assert "delete their messages" in before_the_election
+    assert "stop broker 1" in before_the_election
+
+
+def test_the_advice_for_a_failed_directory_warns_against_replacing_the_disk_of_an_offline_partition(tmp_path):
+    incident = Incident(tmp_path, [OLD, SPARE])
+    incident.create("orders", OLD)
+    incident.log.add(broker(1, 1, log_dirs=[SPARE]), change("orders", 0, leader=-1))
+    (found,) = (each for each in open_log(incident.log.path).diagnose() if each.kind == "failed-directory")
+    assert "offline" in found.repair

@@ -183,6 +183,8 @@ def _failed_directories(
         repair = (
             "Find that directory.id in the meta.properties of its log.dirs, repair or replace the disk, and restart."
         )
+        if names:
+            repair += " If one of these partitions is offline, read its advice before you replace the disk."
         yield Explanation("failed-directory", "{has} had a failed log directory since {when}", cause, repair).of(
             Subject(since, broker=broker.id)
         )

@@ -181,8 +181,15 @@ class _Builder:
         """Return (reason, repair advice) for one of the last in-sync replicas of an offline partition."""
         if key in health.emptied:
             return _EMPTIED
-        obstacle = self._obstacle(key, health.state) or _CANNOT_LEAD
-        return _LAST_LACKS_DIRECTORY if obstacle[0] == _LACKS_DIRECTORY else obstacle
+        # This comes before the other obstacles, since the advice to start such a broker would delete the messages.
+        if self._lacks_directory(key, health.state):
+            return _LAST_LACKS_DIRECTORY
+        return self._obstacle(key, health.state) or _CANNOT_LEAD
+
+    def _lacks_directory(self, key: int, state: PartitionRegistration) -> bool:
+        """Return whether the registration of broker `key` lacks the log directory of its replica."""
+        broker = self._image.brokers.get(key)
+        return broker is not None and key in state.replicas and not broker.has_online_directory(state.directory(key))
 
     def _replicas(self, health: PartitionHealth, ids: Sequence[int]) -> _Replicas:
         return tuple(
@@ -200,7 +207,7 @@ class _Builder:
             return "fenced", "Start {who}."
         if broker_state(broker) != UNFENCED:
             return "in controlled shutdown", "Start {who} after the shutdown."
-        if key in state.replicas and not broker.has_online_directory(state.directory(key)):
+        if self._lacks_directory(key, state):
             return _LACKS_DIRECTORY, "Repair or replace that disk of {who}, and restart."
         return None
 
@@ -262,7 +269,7 @@ def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Ex
 
 def _last_resort(last: _Replicas, winner: str) -> str:
     """Advise an unclean election. Kafka prefers the `last` in-sync replicas even then, so an empty one must not run."""
-    rivals = sorted({each.broker for each in last if each.state in (_EMPTIED[0], _CANNOT_LEAD[0])})
+    rivals = sorted({each.broker for each in last if each.state in (_EMPTIED[0], _CANNOT_LEAD[0], _LACKS_DIRECTORY)})
     first = f"stop {brokers_text(rivals)} first; then " if rivals else ""
     return f" If that is impossible, {first}{_UNCLEAN_ELECTION} elects {winner} and can lose messages."
 
@@ -334,7 +341,7 @@ def _empty_leader(leader: int) -> Explanation:
     )
     repair = (
         f"{_AFTER_A_LOSS} Before a broker returns with an empty disk, hold an unclean election for its offline"
-        " partitions, which loses only the messages that the other replicas lack."
+        " partitions, which loses the messages that the elected replica lacks."
     )
     return Explanation("empty-leader", "got a leader with an empty disk at {when}", cause, repair)
 
