@@ -16,7 +16,7 @@ from pykraft.conformance.broker.mutants import assumes, gives_up, misreads
 from pykraft.conformance.broker.needed_settings import LAG_LIMIT
 from pykraft.conformance.broker.target import RETRIES, Broker, BrokerStage
 from pykraft.conformance.broker.topic import ALL, PRODUCE_VERSIONS, Topic, elect, produced, served, split
-from pykraft.conformance.case import FailedError, Group, Level, expect, if_possible, on, require
+from pykraft.conformance.case import FailedError, Group, Level, expect, if_possible, on, require, setting_up
 from pykraft.conformance.wire import WireConnection
 from pykraft.image.model import TopicPartition
 from pykraft.journal.request import Request
@@ -490,13 +490,14 @@ async def together(broker: Broker) -> None:
 )
 async def fenced(broker: Broker) -> None:
     topic, *_ = await followed(broker)
-    peer = await broker.cluster.peer()
-    await broker.cluster.fence_peer()
-    await topic.shown(isr_nodes=[broker.id])
-    latest, fenced_in = broker.requests.latest, (await topic.state()).partition_epoch
-    offset = await topic.accepts()
-    log = peer.replicas.partitions[TopicPartition(topic.id, 0)].log
-    await broker.until(lambda: True if log.end_offset > offset else None, "replication to the fenced broker")
+    with setting_up("replicating to a fenced broker"):
+        peer = await broker.cluster.peer()
+        await broker.cluster.fence_peer()
+        await topic.shown(isr_nodes=[broker.id])
+        latest, fenced_in = broker.requests.latest, (await topic.state()).partition_epoch
+        offset = await topic.accepts()
+        log = peer.replicas.partitions[TopicPartition(topic.id, 0)].log
+        await broker.until(lambda: True if log.end_offset > offset else None, "replication to the fenced broker")
     await trio.sleep(broker.settings.quiet_s)
     # On a slow machine, a change that the leader proposed before the fencing can arrive this late.
     current = (entry for entry in proposals(topic, latest) if entry.partition_epoch >= fenced_in)
