@@ -23,7 +23,7 @@ from tests.support import results
 from tests.support.nightly import catalog
 from tests.support.nightly.history import NOT_RUN, current_commit_id
 from tests.support.profile import nightly_environment
-from tests.support.results import FAILED, PASSED, SKIPPED
+from tests.support.results import FAILED, PASSED, SKIPPED, Result
 
 TIERS = ("fast", "integration", "oracle", "kafka")
 RESULTS = catalog.HOME / ".test-results"
@@ -45,7 +45,9 @@ def main():
     entries = catalog.selected(catalog.collected(ENVIRONMENT), options.words, TIERS)
     if unmatched := [word for word in options.words if not catalog.selected(entries, [word], TIERS)]:
         parser.error(f"no test matches {' '.join(unmatched)}")
-    due = [] if options.status else entries if options.again else still_due(entries, recorded(PARTS))
+    if options.again:
+        make_due(entries, PARTS)
+    due = [] if options.status else still_due(entries, recorded(PARTS))
     codes = []
     for tier in TIERS:
         own, left_s = [each for each in due if each.tier == tier], deadline_s - time.monotonic()
@@ -65,15 +67,14 @@ def _parser():
     option = parser.add_argument
     option("words", nargs="*", metavar="WORD", help=f"only a tier ({', '.join(TIERS)}), or tests named with WORD")
     option("--minutes", type=float, default=45, help="begin no test after this time (default: %(default)s)")
-    option("--again", action="store_true", help="also run the tests that have passed, since their code has changed")
+    option("--again", action="store_true", help="forget that these tests have passed, since their code has changed")
     option("--status", action="store_true", help="run nothing: print the results of all parts so far")
     return parser
 
 
 def run_tier(tier, entries, left_s):
     """Run tests of one tier with its usual workers, keep their results as a part, and return the exit code."""
-    latest, part = RESULTS / f"{tier}.jsonl", PARTS / f"{time.time_ns()}_{current_commit_id()}.jsonl"
-    PARTS.mkdir(parents=True, exist_ok=True)
+    latest, part = RESULTS / f"{tier}.jsonl", _new_part(PARTS)
     latest.unlink(missing_ok=True)
     with tempfile.NamedTemporaryFile("w") as selection:
         json.dump([each.name for each in entries], selection)
@@ -88,6 +89,18 @@ def run_tier(tier, entries, left_s):
                 process.wait()
                 with suppress(FileNotFoundError):
                     shutil.copy(latest, part)
+
+
+def make_due(entries, directory):
+    """Record that tests have to run again, so that their earlier results count in no later call either."""
+    part = _new_part(directory)
+    for each in entries:
+        results.append(part, Result(each.tier, each.name, NOT_RUN, 0, 0))
+
+
+def _new_part(directory):
+    directory.mkdir(parents=True, exist_ok=True)
+    return directory / f"{time.time_ns()}_{current_commit_id()}.jsonl"
 
 
 def recorded(directory):
@@ -109,7 +122,7 @@ def still_due(entries, parts):
 def status(entries, parts):
     """Yield a line for each part and each tier, for each reason of a skip, and for each test that has ever failed."""
     for commit, found in parts:
-        if found:
+        if found and found[0].outcome != NOT_RUN:
             minutes = (max(each.ended_s for each in found) - min(each.begun_s for each in found)) / 60
             yield f"part at {commit}: {len(found)} tests of {found[0].tier} in {minutes:.0f} min"
     names = {each.name for each in entries}
@@ -124,7 +137,7 @@ def status(entries, parts):
         yield f"SKIPPED {times}: {reason}"
     failures = {each.name: commit for commit, found in parts for each in found if each.outcome == FAILED}
     for name in filter(last.__contains__, failures):
-        now = f"\n    {last[name].detail}" if last[name].outcome == FAILED else f", and {last[name].outcome} later"
+        now = f"\n    {last[name].detail}" if last[name].outcome == FAILED else f"; now: {last[name].outcome}"
         yield f"FAILED at {failures[name]}: {name}{now}"
 
 

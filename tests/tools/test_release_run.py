@@ -21,7 +21,7 @@ ENTRIES = [
 def parts(tmp_path):
     """Two recorded parts, of which the second has ended between two tests that share a cluster."""
     first = {"a.py::passes": PASSED, "a.py::skips": SKIPPED, "a.py::fails": FAILED, "a.py::is_mended": FAILED}
-    for file, outcomes in {"1_abc": first, "2_def": {"a.py::is_mended": PASSED, "b.py::first": PASSED}}.items():
+    for file, outcomes in {"01_abc": first, "02_def": {"a.py::is_mended": PASSED, "b.py::first": PASSED}}.items():
         for name, outcome in outcomes.items():
             results.append(tmp_path / f"{file}.jsonl", Result("fast", name, outcome, 0, 120, "detail"))
     return release_run.recorded(tmp_path)
@@ -32,10 +32,16 @@ def test_the_next_part_has_the_failed_and_the_missing_tests_and_all_that_share_t
     assert due == ["a.py::fails", "a.py::is_new", "b.py::first", "b.py::second"]
 
 
+def test_a_test_that_is_to_run_again_stays_due_until_it_has_passed_again(parts, tmp_path):
+    release_run.make_due(ENTRIES[:1], tmp_path)
+    assert ENTRIES[0] not in release_run.still_due(ENTRIES, parts)
+    assert ENTRIES[0] in release_run.still_due(ENTRIES, release_run.recorded(tmp_path))
+
+
 def test_the_status_still_names_a_test_that_has_failed_before_it_passed(parts):
     lines = list(release_run.status(ENTRIES, parts))
     assert "fast         2 passed, 1 failed, 1 skipped, 1 not run" in lines
-    assert lines[-2:] == ["FAILED at abc: a.py::fails\n    detail", "FAILED at abc: a.py::is_mended, and passed later"]
+    assert lines[-2:] == ["FAILED at abc: a.py::fails\n    detail", "FAILED at abc: a.py::is_mended; now: passed"]
 
 
 @pytest.mark.integration
