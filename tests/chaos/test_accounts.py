@@ -11,6 +11,7 @@ from pykraft.chaos import faults as f
 from pykraft.chaos import remedies
 from pykraft.chaos.findings import merged
 from pykraft.chaos.schedule import Schedule, Step
+from pykraft.chaos.signal_trap import AIM_S
 from tests.chaos.accounts.generated import FLAWS, Case, events_in, outcomes, possible_harm, run
 from tests.chaos.wire import PATIENT
 from tests.support.profile import seeds
@@ -149,6 +150,8 @@ CERTAIN_HARMS = {
 def test_each_kind_of_harm_is_found_with_its_remedy_in_a_fixed_application(tmp_path, kind):
     shape, flaw, steps = CERTAIN_HARMS[kind]
     instances, duration_s = (2, 120) if kind == "crashed" else (1, 14)  # The crash ends its run early.
+    if kind == "skipped":  # The kill first waits for a commit, in vain. Input has to go on arriving after the kill.
+        duration_s += 2 * AIM_S
     settings = {} if kind == "lost" else PATIENT  # The isolated leader's session has to expire.
     case = Case(0, "confluent", shape, flaw, "none", instances)
     outcome = service(tmp_path, case, duration_s, *steps, settings=settings)
