@@ -18,6 +18,7 @@ from pykraft.conformance.report import Verdict
 from pykraft.conformance.runner import ATTEMPTS
 from pykraft.conformance.terminal import details
 from pykraft.controller.releases import Release
+from pykraft.protocol.api import ApiKey
 from tests.conformance import controller_runs
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import (
@@ -54,15 +55,18 @@ def test_pykraft_fails_no_controller_case(controllers: Controllers, case: Case[C
 def test_each_controller_case_detects_an_injected_defect(
     controllers: Controllers, case: Case[Controller], release: Release
 ) -> None:
-    nodes = controllers(release, case)
+    nodes, mutant = controllers(release, case), case.mutant
+    if case.id == "C-TIM-02" and release.apis[ApiKey.BROKER_HEARTBEAT] == (0, 0):
+        # The defect is in the oldest version of the heartbeat, which here is also that of the set-up.
+        mutant = {**mutant, "nth": next(each.mutant["nth"] for each in CASES if each.id == "C-TIM-03")}
     try:
         timeout_s = MUTANT_TIMEOUT_S + WAIT_MS / 1000 * case.id.startswith("C-FET")
-        result = run_case(nodes, release, case, case.mutant, timeout_s, attempts=1)
+        result = run_case(nodes, release, case, mutant, timeout_s, attempts=1)
     except UnchangedError:
         result = None
     for _ in range(ATTEMPTS):  # A loaded machine may be to blame. Each attempt has a fresh mutant.
         if result is None or unrelated_to(case.mutant, result):
-            result = run_case(nodes, release, case, case.mutant, attempts=1)
+            result = run_case(nodes, release, case, mutant, attempts=1)
     assert not (problem := unrelated_to(case.mutant, result)), "\n".join([problem, *details(result, "")])
 
 
