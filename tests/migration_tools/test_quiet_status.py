@@ -102,7 +102,7 @@ def test_the_orchestrator_restarts_no_broker_while_zookeeper_lacks_a_metadata_ch
         with pytest.raises(testing.WaitTimeoutError) as raised:
             m.advance("kraft-brokers", timeout_s=1)
         assert {broker.mode for broker in m.brokers} == {"migration"}
-        return "ZooKeeper lacks 1 changes" in str(raised.value)
+        return "ZooKeeper lacks 1 change from" in str(raised.value)
 
     until(has_named_the_change, "the timeout names the change", deadline_s=DEADLINE_S)
 

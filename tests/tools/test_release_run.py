@@ -12,7 +12,7 @@ from tests.support.profile import nightly_environment
 from tests.support.results import FAILED, PASSED, SKIPPED, Result
 
 ENTRIES = [
-    *(Entry("fast", f"a.py::{name}") for name in ("passes", "skips", "fails", "is_mended", "is_new")),
+    *(Entry("fast", f"a.py::{name}") for name in ("passes", "skips", "fails", "is_fixed", "is_new")),
     *(Entry("kafka", f"b.py::{name}", "b.py") for name in ("first", "second")),
 ]
 
@@ -20,8 +20,8 @@ ENTRIES = [
 @pytest.fixture
 def parts(tmp_path):
     """Two recorded parts, of which the second has ended between two tests that share a cluster."""
-    first = {"a.py::passes": PASSED, "a.py::skips": SKIPPED, "a.py::fails": FAILED, "a.py::is_mended": FAILED}
-    for file, outcomes in {"01_abc": first, "02_def": {"a.py::is_mended": PASSED, "b.py::first": PASSED}}.items():
+    first = {"a.py::passes": PASSED, "a.py::skips": SKIPPED, "a.py::fails": FAILED, "a.py::is_fixed": FAILED}
+    for file, outcomes in {"01_abc": first, "02_def": {"a.py::is_fixed": PASSED, "b.py::first": PASSED}}.items():
         for name, outcome in outcomes.items():
             results.append(tmp_path / f"{file}.jsonl", Result("fast", name, outcome, 0, 120, "detail"))
     return release_run.recorded(tmp_path)
@@ -41,7 +41,7 @@ def test_a_test_that_is_to_run_again_stays_due_until_it_has_passed_again(parts, 
 def test_the_status_still_names_a_test_that_has_failed_before_it_passed(parts):
     lines = list(release_run.status(ENTRIES, parts))
     assert "fast         2 passed, 1 failed, 1 skipped, 1 not run" in lines
-    assert lines[-2:] == ["FAILED at abc: a.py::fails\n    detail", "FAILED at abc: a.py::is_mended; now: passed"]
+    assert lines[-2:] == ["FAILED at abc: a.py::fails\n    detail", "FAILED at abc: a.py::is_fixed; now: passed"]
 
 
 @pytest.mark.integration
