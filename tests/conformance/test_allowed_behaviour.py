@@ -65,6 +65,22 @@ def test_mandatory_cases_pass_if_a_controller_differs_from_kafka_only_in_permitt
     assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
 
 
+def test_the_case_of_stale_members_passes_if_only_some_partitions_keep_the_order_of_the_proposed_isr(monkeypatch):
+    build = PartitionChangeBuilder.build
+
+    def reverses_odd_partitions(builder, topic_id, number, *arguments, **targets):
+        built = build(builder, topic_id, number, *arguments, **targets)
+        if built is not None and built.message.isr and number % 2:
+            built.message.isr = built.message.isr[::-1]
+        return built
+
+    monkeypatch.setattr(PartitionChangeBuilder, "build", reverses_odd_partitions)
+    (case,) = (each for each in CASES if each.id == "C-ISR-09")
+    with pykraft.testing.controller(release=str(RELEASE), seed=2) as c:
+        result = run_case([c], RELEASE, case)
+    assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
+
+
 @pytest.mark.parametrize("names", [["reassignments"], pytest.param([], marks=pytest.mark.nightly)], ids=["one", "all"])
 def test_the_generated_histories_pass_if_a_controller_differs_from_kafka_only_in_permitted_ways(controller, names):
     assert_no_failure(history_results(controller, *names))
