@@ -431,6 +431,7 @@ class Recorder:
     def _on_transactional_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         codes = response and [each.error_code for topic in response.topics for each in topic.partitions]
         self._step(exchange, client, request.transactional_id, codes)
+        self.ledger.transactions.on_offsets_errors(request.transactional_id, codes or ())
         for topic, key, offset in self._accepted(exchange, client, request, response):
             arrived_s, place = self._epoch_s + exchange.arrived_s, (request.group_id, topic, key)
             self.ledger.transactions.on_offset(request.transactional_id, client, arrived_s, place, offset)

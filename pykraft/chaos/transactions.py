@@ -9,6 +9,7 @@ from typing import Final
 
 from pykraft.chaos.evidence import Evidence
 from pykraft.image.model import TopicPartition
+from pykraft.protocol.errors import ErrorCode
 
 _ADVICE: Final = (
     "commit or abort after every error and before closing a producer, and give its successor the same transactional.id"
@@ -17,6 +18,17 @@ _OFFSETS_NEVER_SENT: Final = (
     "the client added a group to the transaction, and never got its offsets there; with librdkafka this is a known bug"
     " after the group's coordinator has left (confluentinc/librdkafka#5511): try another release of the client"
 )
+_RETRIED_BY_CLIENTS: Final = frozenset(
+    {
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.CONCURRENT_TRANSACTIONS,
+        ErrorCode.REQUEST_TIMED_OUT,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    }
+)
+"""The errors after which a client sends TxnOffsetCommit again, without telling the application."""
 
 
 @dataclass(slots=True)
@@ -34,7 +46,6 @@ class _Open:
     offsets: dict[tuple[str, str, TopicPartition], int] = field(default_factory=dict)
     """The offsets that the transaction would commit, by group, topic and partition."""
     was_told_to_end: bool = False
-    has_group: bool = False
 
 
 class Transactions:
@@ -43,6 +54,8 @@ class Transactions:
     def __init__(self) -> None:
         self._open: dict[str, _Open] = {}
         self._ended_s: dict[str, float] = {}
+        self._awaiting_offsets: set[str] = set()
+        """The ids whose transaction has a group. AddOffsetsToTxn usually ends before the transaction's first write."""
         self._orphans: list[tuple[str, TopicPartition, int]] = []
         self.were_used = False
 
@@ -51,6 +64,7 @@ class Transactions:
         for transactional_id in self._open.keys() - surviving_ids:
             if (first := self._open.pop(transactional_id).first) is not None:
                 self._orphans.append(first)
+        self._awaiting_offsets.intersection_update(surviving_ids)
 
     def on_pause(self) -> None:
         """Mark open transactions as possibly ended: the coordinator may abort them while the application is paused."""
@@ -88,8 +102,12 @@ class Transactions:
 
     def on_group(self, transactional_id: str) -> None:
         """Note a successful AddOffsetsToTxn."""
-        if (found := self._open.get(transactional_id)) is not None:
-            found.has_group = True
+        self._awaiting_offsets.add(transactional_id)
+
+    def on_offsets_errors(self, transactional_id: str, codes: Collection[int]) -> None:
+        """Note the error codes of a TxnOffsetCommit. After a final one, the application must end the transaction."""
+        if any(code and code not in _RETRIED_BY_CLIENTS for code in codes):
+            self._awaiting_offsets.discard(transactional_id)
 
     def on_end_failed(self, transactional_id: str) -> None:
         """Note an EndTxn that may or may not have taken effect."""
@@ -99,6 +117,7 @@ class Transactions:
     def on_end(self, transactional_id: str, now_s: float) -> dict[tuple[str, str, TopicPartition], int]:
         """Note a successful EndTxn or InitProducerId, and return the offsets of the transaction that it has ended."""
         self._ended_s[transactional_id] = now_s
+        self._awaiting_offsets.discard(transactional_id)
         found = self._open.pop(transactional_id, None)
         return {} if found is None else found.offsets
 
@@ -114,7 +133,8 @@ class Transactions:
             if transaction.began_s >= since_s or (transaction.was_told_to_end and not is_blocking):
                 continue
             what = f"transaction {transactional_id!r} was left open".replace("{", "{{").replace("}", "}}")
-            is_hung = transaction.has_group and not (transaction.offsets or transaction.was_told_to_end)
+            has_group = transactional_id in self._awaiting_offsets
+            is_hung = has_group and not (transaction.offsets or transaction.was_told_to_end)
             advice = _OFFSETS_NEVER_SENT if is_hung else _ADVICE
             evidence = Evidence(
                 "left_open", what, advice, transaction.used_s, transaction.used_s + 1, transaction.client, api="EndTxn"

@@ -8,6 +8,7 @@ from tests.chaos.runs import findings, java_application, kinds, python_applicati
 
 pytestmark = [pytest.mark.nightly, pytest.mark.integration, pytest.mark.timeout(1800)]
 AT_ONCE = 5
+LIBRDKAFKA_HANG = "librdkafka#5511"
 
 
 @pytest.mark.parametrize(
@@ -30,8 +31,8 @@ def test_a_flaw_of_a_transactional_application_is_found(tmp_path, flaw, found):
     application = python_application("transactional", flaw)
     result = findings(tmp_path, application, "--schedule", "transaction-failover", "--catch-up", 30)
     # librdkafka can hang in the consumer's own transaction too, and then that consumer has indeed stalled.
-    has_hung = any((each["kind"], each["client"]) == ("left_open", "invoicing") for each in result)
-    assert kinds(result) - ({"stalled"} if has_hung else set()) == found
+    own = [each for each in result if LIBRDKAFKA_HANG not in each["message"]]
+    assert kinds(own) - ({"stalled"} if own != result else set()) == found
 
 
 @pytest.mark.parametrize(("flaw", "found"), [("gives-up", {"stalled"}), ("commit-ahead", {"skipped"}), ("", set())])
@@ -58,7 +59,7 @@ def test_ten_seeded_chaos_runs_find_no_problem_in_a_correct_application(tmp_path
     with ThreadPoolExecutor(AT_ONCE) as threads:
         runs = threads.map(lambda seed: findings(tmp_path, application, "--seed", seed), range(1, 11))
     runs = list(runs)
-    hung = [run for run in runs if any("librdkafka#5511" in each["message"] for each in run)]
+    hung = [run for run in runs if any(LIBRDKAFKA_HANG in each["message"] for each in run)]
     found = [(each["seed"], each["message"]) for run in runs if run not in hung for each in run]
     assert [each for each in found if client != "confluent" or "the client raised its epoch" not in each[1]] == []
     if found:

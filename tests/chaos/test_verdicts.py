@@ -8,12 +8,18 @@ from pykraft.chaos.evidence import Doubt
 from pykraft.chaos.findings import findings_of, merged
 from pykraft.chaos.harms import NoEffect
 from pykraft.protocol.api import response_class
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_offsets_to_txn_request import AddOffsetsToTxnRequestData
 from pykraft.protocol.messages.add_partitions_to_txn_request import AddPartitionsToTxnRequestData
 from pykraft.protocol.messages.end_txn_request import EndTxnRequestData
 from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
 from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeRequestData
 from pykraft.protocol.messages.txn_offset_commit_request import TxnOffsetCommitRequestData
+from pykraft.protocol.messages.txn_offset_commit_response import (
+    TxnOffsetCommitResponseData,
+    TxnOffsetCommitResponsePartition,
+    TxnOffsetCommitResponseTopic,
+)
 from tests.chaos.constructed import KEY, NAME, SILENCE, Wire, injected
 
 
@@ -182,6 +188,28 @@ def test_a_stall_right_after_add_offsets_to_txn_gets_advice_that_cites_librdkafk
     assert "5511" not in w.stalls()[0].advice
     w.exchange(sent := AddOffsetsToTxnRequestData("x"), response_class(sent.API_KEY)())
     assert "5511" in w.stalls()[0].advice
+
+
+@pytest.mark.parametrize(
+    ("error", "has_hung"), [(None, True), ("NOT_COORDINATOR", True), ("ILLEGAL_GENERATION", False)]
+)
+def test_the_bug_is_cited_if_the_group_was_added_before_the_first_record_unless_its_offsets_were_rejected(
+    w, error, has_hung
+):
+    w.exchange(sent := AddOffsetsToTxnRequestData("x"), response_class(sent.API_KEY)())
+    w.ledger.transactions.on_records("x", "p", w.now_s, "t", KEY, 0)
+    if error:
+        topic = TxnOffsetCommitResponseTopic("t", partitions=[TxnOffsetCommitResponsePartition(0, ErrorCode[error])])
+        w.exchange(TxnOffsetCommitRequestData("x"), TxnOffsetCommitResponseData(topics=[topic]))
+    (left_open,) = (each for each in w.stalls() if each.kind == "left_open")
+    assert ("5511" in left_open.advice) == has_hung
+
+
+def test_a_group_that_was_added_to_an_ended_transaction_does_not_count_for_the_next_one(w):
+    w.exchange(sent := AddOffsetsToTxnRequestData("x"), response_class(sent.API_KEY)())
+    w.exchange(sent := EndTxnRequestData("x"), response_class(sent.API_KEY)())
+    w.ledger.transactions.on_records("x", "p", w.now_s, "t", KEY, 0)
+    assert "5511" not in w.stalls()[0].advice
 
 
 def test_a_failed_producer_counts_as_stalled_until_a_new_producer_replaces_it(w):
