@@ -7,11 +7,12 @@ from pykraft.conformance.endpoint.apis import APIS
 from tests.conformance.endpoint.mutants import MUTANTS, mutated
 from tests.conformance.endpoint.runs import run
 
-CAUSES_MAX = {"ignores sequence numbers": 4}
-"""Overrides, by injected defect, the default limit of two failure causes in a report.
-
-Ignoring sequence numbers gives four: duplicates, gaps, epochs and DescribeProducers.
-"""
+CAUSES_MAX = {
+    "ignores sequence numbers": 4,  # Duplicates, gaps, epochs and DescribeProducers.
+    "only validates new partitions": 3,  # Metadata, Produce and AddPartitionsToTxn each miss the partition.
+    "sets a config that it should delete": 3,  # The request's value is valid, invalid or null.
+}
+"""Overrides, by injected defect, the default limit of two failure causes in a report."""
 
 
 @pytest.mark.integration
