@@ -188,7 +188,8 @@ def test_a_member_that_keeps_a_revoked_partition_is_removed(group, topic):
     assert len(first.assignment.topic_partitions[0].partitions) == 4
     group.enter("waiting", topic)
     eventually(lambda: group.beat("slow", first.member_epoch).error_code, E.UNKNOWN_MEMBER_ID)
-    assert [each.member_id for each in group.state().members] == ["waiting"]
+    # Kafka describes the group as of its last committed record, which the heartbeat does not wait for.
+    eventually(lambda: [each.member_id for each in group.state().members], ["waiting"])
 
 
 def test_a_member_expires_after_the_session_timeout_in_its_group_config(target, group, topic):

@@ -81,7 +81,7 @@ def test_an_open_transactions_offsets_are_committed_after_a_group_coordinator_ch
 @pytest.mark.cluster(offsets_retention_check_interval_ms=100)
 def test_an_offset_expires_after_the_retention_time_of_its_commit(target, group):
     brief, lasting = target.create_topic(), target.create_topic()
-    assert group.commit(lasting, 3) is E.NONE
+    eventually(lambda: group.commit(lasting, 3), E.NONE)  # This cluster's __consumer_offsets is still new.
     topics = [OffsetCommitRequestTopic(name=brief, partitions=[OffsetCommitRequestPartition(0, 7)])]
     response = group.send(OffsetCommitRequestData(group.id, retention_time_ms=1, topics=topics), 4)
     assert not response.topics[0].partitions[0].error_code
