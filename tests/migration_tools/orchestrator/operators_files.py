@@ -15,6 +15,7 @@ from tests.migration_tools.orchestrator.generated_clusters import Cluster
 FLAG = "zookeeper.metadata.migration.enable"
 CONNECT = "zookeeper.connect"
 IBP = "inter.broker.protocol.version"
+PROTOCOLS = "listener.security.protocol.map"
 LIKELY = (FLAG, CONNECT)
 """The settings on which guides differ most, and which therefore get half of the edits."""
 
@@ -70,6 +71,10 @@ def _edited(rng, keys, right, previous):
     settings, kept = dict(Properties(right)), Properties(previous)
     if rng.random() < 0.15:  # The operator only adds the new settings.
         settings = {**kept, **settings}
+    if rng.random() < 0.1 and PROTOCOLS in settings:  # The operator replaces the map with that of a guide.
+        names = settings.get("controller.listener.names", "").upper().split(",")
+        entries = [each for each in settings[PROTOCOLS].split(",") if each.split(":")[0].strip().upper() in names]
+        settings[PROTOCOLS] = ",".join(["PLAINTEXT:PLAINTEXT", *entries])
     for _ in range(rng.choice([1, 1, 2, 2, 3, len(keys)])):
         key = rng.choice(rng.choice([keys, LIKELY]))
         default = BROKER_CONFIGS[key].default if key in BROKER_CONFIGS else None
