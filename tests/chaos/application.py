@@ -206,6 +206,9 @@ def kafka_python_consume(flaw):
         session_timeout_ms=10_000,
         **CONSUMER,
     )
+    # kafka-python 3.0.13 hangs, on Kafka too, if new metadata makes it rejoin and poll() times out during SyncGroup.
+    # A consumer that knows the partitions before it joins has no such rejoin.
+    consumer.partitions_for_topic(TOPIC)
     while not stopping.is_set():
         consumer.poll(200)
     consumer.close()
