@@ -55,7 +55,10 @@ class Transactions:
         self._open: dict[str, _Open] = {}
         self._ended_s: dict[str, float] = {}
         self._awaiting_offsets: set[str] = set()
-        """The ids whose transaction has a group. AddOffsetsToTxn usually ends before the transaction's first write."""
+        """The transactional ids that have added a group to their transaction with AddOffsetsToTxn.
+
+        `_open` cannot hold this, because that request usually ends before the transaction's first write.
+        """
         self._orphans: list[tuple[str, TopicPartition, int]] = []
         self.were_used = False
 

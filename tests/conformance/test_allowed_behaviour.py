@@ -65,7 +65,7 @@ def test_mandatory_cases_pass_if_a_controller_differs_from_kafka_only_in_permitt
     assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
 
 
-def test_the_case_of_stale_members_passes_if_only_some_partitions_keep_the_order_of_the_proposed_isr(monkeypatch):
+def test_the_case_of_stale_broker_epochs_passes_if_a_controller_reorders_the_isr_of_some_partitions(monkeypatch):
     build = PartitionChangeBuilder.build
 
     def reverses_odd_partitions(builder, topic_id, number, *arguments, **targets):

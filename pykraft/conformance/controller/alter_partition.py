@@ -322,7 +322,9 @@ async def restarted_member(controller: Controller) -> None:
             await partition.expect_rejected(ErrorCode.INELIGIBLE_REPLICA, new_isr_with_epochs=isr)
     for epochs in registered | {partition.replicas[-1].id: -1}, unchecked:
         expect(await partition.alter(new_isr_with_epochs=members(epochs)), error_code=ErrorCode.NONE)
-        if partition.twins:  # A request for the current ISR may bump the epoch of only some; C-ISR-10 judges that.
+        if partition.twins:
+            # The next request must change the ISR. If it proposes the current one, a controller may bump the epochs
+            # of only some of the request's partitions. C-ISR-10 checks such requests.
             with setting_up("shrinking an ISR"):
                 expect(await partition.alter(*partition.replicas[:2]), error_code=ErrorCode.NONE)
 

@@ -10,7 +10,7 @@ from tests.conformance.endpoint.runs import run
 CAUSES_MAX = {
     "ignores sequence numbers": 4,  # Duplicates, gaps, epochs and DescribeProducers.
     "only validates new partitions": 3,  # Metadata, Produce and AddPartitionsToTxn each miss the partition.
-    "sets a config that it should delete": 3,  # The request's value is valid, invalid or null.
+    "sets a config that it should delete": 3,  # One cause each for a valid, an invalid and a null value.
 }
 """Overrides, by injected defect, the default limit of two failure causes in a report."""
 
