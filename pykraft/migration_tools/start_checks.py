@@ -321,6 +321,22 @@ def _control_plane_listener(name: str, config: KafkaConfig) -> Iterator[Finding]
         )
 
 
+def restored_control_plane_listener(name: str, config: KafkaConfig) -> Iterator[Finding]:
+    """Yield a blocker if a broker that leaves KRaft mode needs one more listener, and its file sets no listeners.
+
+    A KRaft broker has no listener with the name of the controllers' listener, so its --override lacks that one.
+    """
+    listener = config.get(CONTROL_PLANE_LISTENER, "").upper()
+    if listener in config.controller_listener_names and not config.listeners:
+        yield blocker(
+            Code.CONTROL_PLANE_LISTENER,
+            name,
+            f"has {config.shown(CONTROL_PLANE_LISTENER)}, but no listeners to which the rollback can add {listener}",
+            f"set listeners, or add {listener} to the listeners that the broker gets from --override",
+            about=CONTROL_PLANE_LISTENER,
+        )
+
+
 # -- inter.broker.protocol.version ---------------------------------------------------------------------------------
 
 

@@ -162,6 +162,8 @@ class ClusterFiles:
             return []
         found = list(_start_blockers(name, text, node.kind, mode))
         leaves_kraft_mode = node.kind is Kind.BROKER and mode is Mode.MIGRATION and node.mode(runs=True) is Mode.KRAFT
+        if leaves_kraft_mode:
+            found += start_checks.start_blockers(name, parse(text), [start_checks.restored_control_plane_listener])
         if leaves_kraft_mode and metadata_version and (other := other_version([parse(text)], metadata_version)):
             problem = f"has {IBP}={other}, with which it cannot register at metadata.version {metadata_version.text}"
             found.append(blocker(Code.METADATA_VERSION, name, problem, f"set {IBP}={metadata_version.text}"))

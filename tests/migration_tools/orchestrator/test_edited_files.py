@@ -28,6 +28,7 @@ FLAG = "zookeeper.metadata.migration.enable"
 CONNECT = "zookeeper.connect"
 TIMEOUT = "zookeeper.connection.timeout.ms"
 IBP = "inter.broker.protocol.version"
+CONTROL_PLANE = "control.plane.listener.name"
 CONTROLLER = 3000
 NO_ADDRESS = "zookeeper-connect:broker-2.properties"
 
@@ -119,6 +120,18 @@ def test_a_rollback_is_refused_before_its_first_change_if_a_broker_would_not_sta
     operator = operator_at("kraft-brokers")
     operator.edit(2, backup, ".before-migration")
     assert all(each in operator.dry_run() for each in (f"id: {id_}", *backup, "broker-2.properties.before-migration"))
+    assert (operator.run(), operator.nodes.restarts) == ("refused", {})
+    assert operator.dry_run(accept=(id_,)) == ""
+
+
+@pytest.mark.parametrize("listeners", [None, ""], ids=["missing", "empty"])
+def test_a_rollback_is_refused_if_it_cannot_add_the_control_plane_listener_to_listeners(operator_at, listeners):
+    operator = operator_at("kraft-brokers")
+    operator.edit(2, {"listeners": listeners})
+    assert operator.dry_run() == ""
+    operator.edit(2, {CONTROL_PLANE: operator.nodes.config(2)["controller.listener.names"]}, ".before-migration")
+    id_ = f"control-plane-listener:broker-2.properties:{CONTROL_PLANE}"
+    assert f"id: {id_}" in operator.dry_run()
     assert (operator.run(), operator.nodes.restarts) == ("refused", {})
     assert operator.dry_run(accept=(id_,)) == ""
 
