@@ -5,11 +5,12 @@ from __future__ import annotations
 import math
 import secrets
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import trio
-from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.migration_tools.findings import Finding, blockers
@@ -60,10 +61,29 @@ REFUSED_BY_AGENTS: Final = (
     "the agents have refused the goal: check their output, and restart them if you have edited the plan"
 )
 _KEEP_RUNNING: Final = (
-    "an agent is older than pykraft 0.15, and would restart that node all the same. Keep this command running: it"
+    "an agent is older than pykraft 0.15, and would restart a node with a wrong file. Keep this command running: it"
     " withdraws the agents' goal as soon as the cluster has a controller"
 )
+_WITHDRAWN: Final = (
+    "this command has withdrawn the agents' goal, because an agent that is older than pykraft 0.15 would restart a node"
+    " with a wrong file. The cluster may have no controller: resolve the problems above, and run the command again"
+)
+_NOT_WITHDRAWN: Final = (
+    "ERROR: ZooKeeper did not confirm the withdrawal of the agents' goal. Stop the agents: one that is older than"
+    " pykraft 0.15 would restart a node with a wrong file"
+)
+_WITHDRAWAL_TIMEOUT_S: Final = 10.0
 _ABOUT_TO_STEP: Final = "the agents are about to take the next step"
+
+
+@dataclass(slots=True)
+class _OldAgents:
+    """The problems with files that agents of pykraft 0.14 would ignore, as of the last successful poll.
+
+    There are any only while such agents have a goal because the cluster needs a controller first.
+    """
+
+    problems: Sequence[str] = ()
 
 
 def load_cluster(path: Path) -> PlannedCluster:
@@ -109,12 +129,29 @@ async def migrate(
 
 
 async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float) -> Outcome:
-    """Give the agents a goal and wait until they have reached it. Retrying a failed change is no progress."""
-    port, phases = await cluster.connected(), GOALS[goal]
+    """Give the agents a goal and wait for them. However the wait ends, old agents keep no goal with a wrong file."""
+    port, phases, old = await cluster.connected(), GOALS[goal], _OldAgents()
     progress.phase = phases[0].name
-    if await cluster.has_old_agent() and (step := await _look(cluster, phases, progress)).action is Action.REFUSE:
-        return await _withdraw(port, goal, step, progress)
-    await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
+    if await cluster.has_old_agent() and (step := await _look(cluster, phases, progress, old)).action is Action.REFUSE:
+        return await _withdraw(port, goal, step.reasons, progress)
+    try:
+        await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
+        return await _await_goal(cluster, goal, progress, timeout_s, old)
+    finally:
+        if old.problems:
+            outcome = None
+            with trio.move_on_after(_WITHDRAWAL_TIMEOUT_S) as scope, suppress(ZooKeeperError):
+                scope.shield = True
+                outcome = await _withdraw(port, goal, [*old.problems, _WITHDRAWN], progress)
+            if outcome is None:
+                progress.report(_NOT_WITHDRAWN)
+
+
+async def _await_goal(
+    cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float, old: _OldAgents
+) -> Outcome:
+    """Wait until the agents have reached their goal. Retrying a failed change is no progress."""
+    port, phases = await cluster.connected(), GOALS[goal]
     changed_s, since_s, looked_s = None, trio.current_time(), -math.inf
     errors: Sequence[str] = ()
     is_urgent = False
@@ -123,6 +160,7 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
     while trio.current_time() - since_s < timeout_s:
         state = await read_state(port)
         if state.reached == goal:
+            old.problems = ()
             polled = await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False)
             step = next_step(polled, phases)
             if step.action is Action.REFUSE or changes_left(polled, phases):  # The agents record a refusal as reached.
@@ -136,10 +174,10 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
             changed_s, since_s, failing = state.changed_s, trio.current_time(), None
             trend = BacklogTrend(timeout_s)
             progress.begin()
-        if is_news or is_urgent or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
-            step, looked_s = await _look(cluster, phases, progress), trio.current_time()
+        if is_news or is_urgent or old.problems or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
+            step, looked_s = await _look(cluster, phases, progress, old), trio.current_time()
             if step.action is Action.REFUSE and await cluster.has_old_agent():
-                return await _withdraw(port, goal, step, progress)
+                return await _withdraw(port, goal, step.reasons, progress)
             step, is_urgent = trend.advised(step, looked_s), step.is_urgent
             if failing is None and state.node_id is not None and cluster.failures():
                 failing, since_s = (state.node_id, state.mode), looked_s
@@ -158,22 +196,23 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
         errors = ["this command sees no reason why the agents wait: check their output"]
     for error in errors:
         progress.report(f"ERROR: {error}")
-    progress.report(f"the agents made no progress for {timeout_s:g} s: resolve each ERROR above. They keep trying")
+    afterwards = "" if old.problems else ". They keep trying"
+    progress.report(f"the agents made no progress for {timeout_s:g} s: resolve each ERROR above{afterwards}")
     return Outcome.TIMED_OUT
 
 
-async def _withdraw(port: ZooKeeperPort, goal: str, step: Step, progress: Progress) -> Outcome:
+async def _withdraw(port: ZooKeeperPort, goal: str, reasons: Sequence[str], progress: Progress) -> Outcome:
     """Record a goal as refused, as the leading agent would. That also ends the agents' work on any other goal."""
     await update_state(port, goal=goal, reached=goal, request=secrets.token_hex(8))
-    progress.report("\n".join(step.reasons))
+    progress.report("\n".join(reasons))
     return Outcome.REFUSED
 
 
-async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress) -> Step:
+async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress, old: _OldAgents) -> Step:
     """Poll the cluster without the lock, update `progress`, and return the step that the agents should take next.
 
     If an old agent could give a node a wrong file, the step is a refusal. The cluster first needs a controller, though:
-    until then the step is marked as urgent, so that the caller polls again at once.
+    until then the problems are kept in `old`, so that the caller polls again at once.
     """
     try:
         state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
@@ -185,11 +224,13 @@ async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progr
     # A further restart stays among the changes that are left until its broker is back.
     progress.number = max(progress.number, progress.total - left + (step.node is not None))
     progress.phase = step.phase
+    old.problems = ()
     if not (problems := cluster.problems_for_old_agents(state, phases)):
         return step
     if state.has_no_controller or (state.is_claimed and state.is_last_change_a_stop):
         progress.warn([*problems, _KEEP_RUNNING])
-        return replace(step, is_urgent=True)
+        old.problems = problems
+        return step
     return Step(Action.REFUSE, step.phase, reasons=problems)
 
 

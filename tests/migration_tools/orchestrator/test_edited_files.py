@@ -8,13 +8,15 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from pykraft.client.quorum import NodeRequestError
 from pykraft.common.polling import async_poll
 from pykraft.migration_tools.orchestrator import agents
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.lock import read_state
 from pykraft.migration_tools.orchestrator.managed_node import ChangeError
 from pykraft.migration_tools.orchestrator.migrate import load_files, migrate
 from pykraft.migration_tools.orchestrator.node_properties import Mode
-from pykraft.migration_tools.orchestrator.runner import approve_all, dry_run
+from pykraft.migration_tools.orchestrator.runner import Outcome, approve_all, dry_run
 from pykraft.migration_tools.orchestrator.steps import GOALS
 from pykraft.migration_tools.orchestrator.znodes import report_path
 from pykraft.testing.migration.nodes import edit_config
@@ -266,29 +268,76 @@ def test_old_agents_get_the_goal_of_a_rollback_only_if_they_would_write_the_righ
         assert (goals, operator.nodes.restarts) == ([], {})
 
 
-def test_old_agents_keep_the_goal_of_a_rollback_only_until_zookeeper_has_taken_over(operator_at, monkeypatch):
-    """The agents here ignore the files' problems as old ones do, and the command's regular poll comes too late."""
+@pytest.fixture
+def old_agents(monkeypatch):
+    """Make the agents ignore the files' problems, as those of 0.14.0 do."""
+
+    def file_problems(cluster, node, mode, check=agents.AgentsCluster.file_problems):
+        return check(cluster, node, mode) if cluster.own is None else []
+
+    monkeypatch.setattr(agents, "REVISION", 2)
+    monkeypatch.setattr(agents.AgentsCluster, "file_problems", file_problems)
+
+
+@pytest.mark.parametrize("does_a_poll_fail", [False, True])
+def test_old_agents_keep_the_goal_of_a_rollback_only_until_zookeeper_has_taken_over(
+    operator_at, old_agents, monkeypatch, does_a_poll_fail
+):
+    """The command's regular poll comes too late here, so the command must poll faster, also after an error."""
     operator = operator_at("dual-write")
     operator.nodes.plan = replace(operator.plan, settle_s=DEADLINE_S, accept=("log-unreadable",))
     Path(f"{operator.nodes.path(CONTROLLER)}.before-migration").unlink()
     operator.nodes.operate("stop", CONTROLLER)
     operator.edit(2, {CONNECT: None})
+    errors = [NodeRequestError("no response")] * does_a_poll_fail
 
-    def file_problems(cluster, node, mode, check=agents.AgentsCluster.file_problems):
-        return check(cluster, node, mode) if cluster.own is None else []
+    async def poll(cluster, *, real_poll=agents.AgentsCluster.poll, **options):
+        if cluster.own is None and errors and operator.is_zookeeper_released():
+            raise errors.pop()
+        return await real_poll(cluster, **options)
 
     async def use(set_goal):
         assert await async_poll(operator.have_agents_reported, DEADLINE_S)
         assert (await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)).outcome == "refused"
 
-    monkeypatch.setattr(agents, "REVISION", 2)
-    monkeypatch.setattr(agents.AgentsCluster, "file_problems", file_problems)
+    monkeypatch.setattr(agents.AgentsCluster, "poll", poll)
     monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.LOOK_INTERVAL_S", math.inf)
     with_agents(operator.nodes, use, "back")
     assert operator.is_zookeeper_released()
     assert operator.nodes.restarts == {}
     assert NO_ADDRESS in operator.lines[-1]
     assert "Keep this command running" in str(operator.lines)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True], ids=["it times out", "it is interrupted"])
+def test_old_agents_lose_a_goal_with_a_wrong_file_when_the_command_ends(operator_at, old_agents, is_interrupted):
+    operator = operator_at("kraft-brokers")
+    operator.nodes.operate("stop", CONTROLLER)
+    operator.edit(2, {CONNECT: None}, ".before-migration")
+
+    async def shared_state():
+        async with connected(operator.nodes.zookeeper) as port:
+            return await read_state(port)
+
+    async def has_goal():
+        return (await shared_state()).goal == "back"
+
+    async def use(set_goal):
+        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
+        run = partial(set_goal, reporter=operator.lines.append)
+        if is_interrupted:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(partial(run, timeout_s=DEADLINE_S))
+                assert await async_poll(has_goal, DEADLINE_S)
+                nursery.cancel_scope.cancel()
+        else:
+            assert (await run(timeout_s=1)).outcome == Outcome.TIMED_OUT
+        state = await shared_state()
+        assert (state.goal, state.reached) == ("back", "back")
+
+    with_agents(operator.nodes, use, "back")
+    assert all(each in operator.lines[-1] for each in (NO_ADDRESS, "has withdrawn"))
+    assert "They keep trying" not in str(operator.lines)
 
 
 def test_the_command_warns_that_an_old_agent_misjudges_the_mode_of_another_node(operator_at, monkeypatch):
