@@ -108,8 +108,9 @@ class Transactions:
         self._awaiting_offsets.add(transactional_id)
 
     def on_offsets_errors(self, transactional_id: str, codes: Collection[int]) -> None:
-        """Note the error codes of a TxnOffsetCommit. After a final one, the application must end the transaction."""
-        if any(code and code not in _RETRIED_BY_CLIENTS for code in codes):
+        """Note the error codes of a TxnOffsetCommit. Unless the client retries, the application must act next."""
+        has_succeeded = bool(codes) and not any(codes)
+        if has_succeeded or any(code and code not in _RETRIED_BY_CLIENTS for code in codes):
             self._awaiting_offsets.discard(transactional_id)
 
     def on_end_failed(self, transactional_id: str) -> None:

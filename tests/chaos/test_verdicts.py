@@ -191,9 +191,9 @@ def test_a_stall_right_after_add_offsets_to_txn_gets_advice_that_cites_librdkafk
 
 
 @pytest.mark.parametrize(
-    ("error", "has_hung"), [(None, True), ("NOT_COORDINATOR", True), ("ILLEGAL_GENERATION", False)]
+    ("error", "has_hung"), [(None, True), ("NOT_COORDINATOR", True), ("ILLEGAL_GENERATION", False), ("NONE", False)]
 )
-def test_an_open_transaction_with_a_group_cites_librdkafkas_hang_unless_its_offsets_were_rejected(w, error, has_hung):
+def test_an_open_transaction_with_a_group_cites_librdkafkas_hang_until_txn_offset_commit_has_ended(w, error, has_hung):
     w.exchange(sent := AddOffsetsToTxnRequestData("x"), response_class(sent.API_KEY)())
     w.ledger.transactions.on_records("x", "p", w.now_s, "t", KEY, 0)
     if error:
