@@ -184,7 +184,7 @@ def _failed_directories(
             "Find that directory.id in the meta.properties of its log.dirs, repair or replace the disk, and restart."
         )
         if names:
-            repair += " If one of these partitions is offline, read its advice before you replace the disk."
+            repair += " Before you replace the disk, read the findings about any of these partitions that are offline."
         yield Explanation("failed-directory", "{has} had a failed log directory since {when}", cause, repair).of(
             Subject(since, broker=broker.id)
         )

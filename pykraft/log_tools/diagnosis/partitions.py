@@ -33,7 +33,10 @@ _CANNOT_LEAD: Final = (
 _LACKS_DIRECTORY: Final = "without the replica's log directory, which has failed or was removed"
 _LAST_LACKS_DIRECTORY: Final = (
     _LACKS_DIRECTORY,
-    "Repair that disk of {who}, and restart. If it is elected with an empty disk, all replicas delete their messages.",
+    (
+        "Do not replace that disk of {who}: if a broker with an empty disk is elected, all replicas delete their"
+        " messages. Repair the disk, and restart."
+    ),
 )
 
 _THROTTLED: Final = "running but not in sync under a replication throttle"
