@@ -40,6 +40,8 @@ def main():
     options = parser.parse_args()
     if not 0 < options.minutes < math.inf:
         parser.error("--minutes needs a positive number")
+    if options.status and options.again:
+        parser.error("--status only prints the results, so it cannot be combined with --again")
     deadline_s = time.monotonic() + 60 * options.minutes
     _print(f"release: collecting the tests, with PYKRAFT_SEED={SEED}")
     entries = catalog.selected(catalog.collected(ENVIRONMENT), options.words, TIERS)

@@ -38,6 +38,15 @@ def test_a_test_that_is_to_run_again_stays_due_until_it_has_passed_again(parts, 
     assert ENTRIES[0] in release_run.still_due(ENTRIES, release_run.recorded(tmp_path))
 
 
+def test_the_status_cannot_be_combined_with_again_which_discards_results(monkeypatch, capsys):
+    monkeypatch.setattr("sys.argv", ["release", "--status", "--again"])
+    monkeypatch.setattr(release_run.catalog, "collected", lambda _: pytest.fail("the options were accepted"))
+    monkeypatch.setattr(release_run.signal, "signal", lambda *_: None)
+    with pytest.raises(SystemExit, match="2"):
+        release_run.main()
+    assert "--again" in capsys.readouterr().err.splitlines()[-1]
+
+
 def test_the_status_still_names_a_test_that_has_failed_before_it_passed(parts):
     lines = list(release_run.status(ENTRIES, parts))
     assert "fast         2 passed, 1 failed, 1 skipped, 1 not run" in lines
