@@ -155,7 +155,7 @@ class Controller:
         self.address = address
         self.quorum = quorum
         self.versions = NodeApiVersions.of(versions)
-        self.looks_like = next((each for each in reversed(RELEASES) if dict(each.apis) == self.versions), None)
+        self.looks_like = _release_with(self.versions)
         self.release = settings.like_kafka or self.looks_like or RELEASES[-1]
         """The Kafka release that decides which cases apply: the user's choice, else the detected one, else the
         latest.
@@ -203,7 +203,8 @@ class Controller:
         await discovery.require_controllers()
         address, quorum = await discovery.leader()
         broker = await discovery.broker(settings.brokers) if settings.brokers else None
-        controller = cls(settings, discovery, address, quorum, await discovery.api_versions(address), broker)
+        versions = await async_poll(partial(discovery.api_versions, address), settings.timeout_s, until=_has_loaded)
+        controller = cls(settings, discovery, address, quorum, versions, broker)
         await controller._find_cluster_id()
         return controller
 
@@ -725,6 +726,20 @@ def _version(key: int, versions: NodeApiVersions, exactly: int | None = None, at
     if (version := need.version(versions)) is None:
         raise MissingApiError(need.lacking(versions))
     return version
+
+
+def _release_with(versions: NodeApiVersions) -> Release | None:
+    """Return the latest Kafka release whose controller offers exactly these API versions."""
+    return next((each for each in reversed(RELEASES) if dict(each.apis) == versions), None)
+
+
+def _has_loaded(response: ApiVersionsResponseData) -> bool:
+    """Return False for a controller like Kafka's that has not loaded its metadata yet.
+
+    Kafka leads the quorum a moment before that. Until then it reports a wrong metadata.version or none.
+    """
+    release = _release_with(NodeApiVersions.of(response))
+    return release is None or not release.advertises_finalized_features or response.finalized_features_epoch >= 0
 
 
 def _generation(response: ApiVersionsResponseData) -> Release:
