@@ -186,3 +186,31 @@ def test_the_advice_for_a_failed_directory_warns_against_replacing_the_disk_of_a
     incident.log.add(broker(1, 1, log_dirs=[SPARE]), change("orders", 0, leader=-1))
     (found,) = (each for each in open_log(incident.log.path).diagnose() if each.kind == "failed-directory")
     assert "offline" in found.repair
+
+
+@pytest.mark.parametrize("first_kept", ["registration", "assignment", "none"])
+def test_the_advice_to_start_a_broker_warns_of_an_empty_disk_if_no_record_names_the_old_directory(tmp_path, first_kept):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    steps = {
+        "registration": lambda: incident.register(NEW),
+        "assignment": lambda: incident.assign("orders", NEW),
+        "none": lambda: incident.log.idle(1),
+    }
+    for name, step in steps.items():
+        if name == first_kept:
+            incident.log.roll()
+        step()
+    path = incident.trimmed()
+    assert repair(incident.log.path).startswith("Restore the old disks of broker 1")
+    assert repair(path).startswith("Check first that the disks of broker 1 still have the partition's messages")
+
+
+def test_the_advice_is_only_to_start_a_broker_that_has_not_registered_since_the_outage(tmp_path):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.log.roll()
+    incident.fail("orders")
+    assert repair(incident.trimmed()) == repair(incident.log.path)
+    assert repair(incident.log.path).startswith("Start broker 1.")

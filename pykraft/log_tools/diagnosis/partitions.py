@@ -30,6 +30,10 @@ _CANNOT_LEAD: Final = (
         " messages: if an empty replica is elected, all replicas delete their messages."
     ),
 )
+_MAY_BE_EMPTY: Final = (
+    "Check first that the disks of {who} still have the partition's messages: if an empty replica is elected, all"
+    " replicas delete their messages."
+)
 _LACKS_DIRECTORY: Final = "without the replica's log directory, which has failed or was removed"
 _LAST_LACKS_DIRECTORY: Final = (
     _LACKS_DIRECTORY,
@@ -170,7 +174,7 @@ class _Builder:
         last = sorted(
             {*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER, UNKNOWN}
         )
-        blocked = tuple(_Replica(key, *self._why_not_leader(key, health)) for key in last)
+        blocked = tuple(_Replica(key, *self._why_not_leader(key, health, since)) for key in last)
         others, running = [], []
         for key in sorted({*state.replicas} - {*last}):
             obstacle = self._obstacle(key, state)
@@ -180,14 +184,20 @@ class _Builder:
         added = self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
         self._add_to_family(added, _many_offline, blocked, bool(running))
 
-    def _why_not_leader(self, key: int, health: PartitionHealth) -> tuple[str, str]:
+    def _why_not_leader(self, key: int, health: PartitionHealth, offline: Mark) -> tuple[str, str]:
         """Return (reason, repair advice) for one of the last in-sync replicas of an offline partition."""
         if key in health.emptied:
             return _EMPTIED
         # This comes before the other obstacles, since the advice to start such a broker would delete the messages.
         if self._lacks_directory(key, health.state):
             return _LAST_LACKS_DIRECTORY
-        return self._obstacle(key, health.state) or _CANNOT_LEAD
+        if (obstacle := self._obstacle(key, health.state)) is None:
+            return _CANNOT_LEAD
+        # A broker that has registered during the outage can have a new disk, although no record proves it.
+        broker = self._moment.health.brokers.health.get(key)
+        may_have_registered = not offline.time_ms or (broker is not None and broker.registered > offline)
+        reason, repair = obstacle
+        return reason, f"{_MAY_BE_EMPTY} {repair}" if may_have_registered else repair
 
     def _lacks_directory(self, key: int, state: PartitionRegistration) -> bool:
         """Return whether the registration of broker `key` lacks the log directory of its replica."""
