@@ -1,7 +1,8 @@
 """Calls of confluent-kafka's AdminClient that outlast a change of the controller.
 
 librdkafka remembers the controller of a ZooKeeper-mode cluster, and a broker can still name a former one. Unlike
-Java's client, librdkafka does not retry after NOT_CONTROLLER.
+Java's client, librdkafka does not retry after NOT_CONTROLLER. And until its first UpdateMetadata request, a broker
+names no controller. If librdkafka gets that response, it lets the call time out instead of asking again.
 """
 
 from confluent_kafka import KafkaError, KafkaException
@@ -19,11 +20,12 @@ def call_controller(method, *arguments, **options):
     results = []
 
     def has_responded():
+        if method.__self__.list_topics(timeout=DEADLINE_S).controller_id < 0:  # This refreshes the client's metadata.
+            return False
         sent = method(*arguments, **options)
         futures = sent.values() if isinstance(sent, dict) else [sent]
         outcomes = [future.exception(DEADLINE_S) or future.result() for future in futures]
         if any(map(_is_not_controller, outcomes)):
-            method.__self__.list_topics(timeout=DEADLINE_S)  # The Metadata response names the current controller.
             return False
         results.extend(future.result() for future in futures)
         return True
