@@ -1,6 +1,5 @@
 """Compares chaos verdicts with the log that each test application keeps of its own work."""
 
-import math
 import shutil
 import sys
 from collections import Counter
@@ -128,7 +127,6 @@ def test_chaos_findings_match_the_events_logged_by_randomly_generated_applicatio
     assert harmed
 
 
-REJECTED_COMMITS = f.On(for_s=10, rule={"api": "OffsetCommit", "error": "OFFSET_METADATA_TOO_LARGE", "times": math.inf})
 REJECTED_WRITES = f.On(rule={"api": "Produce", "error": "NOT_ENOUGH_REPLICAS", "every": 4, "times": 6})
 CERTAIN_HARMS = {
     "lost": ("producer", "acks-1", [Step(2, f.Isolate(broker="leader", for_s=10))]),
@@ -138,7 +136,8 @@ CERTAIN_HARMS = {
     "stalled": ("consumer", "dies", []),
     "missing": ("consumer", "drops", []),
     "skipped": ("consumer", "begins-at-end", [Step(4, f.RestartApplication())]),
-    "repeated": ("consumer", "repeats", [Step(0, REJECTED_COMMITS), Step(5, f.RestartApplication())]),
+    # Only every other kill provokes a repeated record, and chance decides which one.
+    "repeated": ("consumer", "repeats", [Step(4, f.RestartApplication()), Step(16, f.RestartApplication())]),
     "crashed": ("transactions", "crashes", []),
 }
 """For each kind of harm that an application's log can prove: its shape, its flaw, and faults that cause the harm."""
@@ -150,7 +149,7 @@ CERTAIN_HARMS = {
 def test_each_kind_of_harm_is_found_with_its_remedy_in_a_fixed_application(tmp_path, kind):
     shape, flaw, steps = CERTAIN_HARMS[kind]
     instances, duration_s = (2, 120) if kind == "crashed" else (1, 14)  # The crash ends its run early.
-    if kind == "skipped":  # The kill first waits for a commit, in vain. Input has to go on arriving after the kill.
+    if kind in ("skipped", "repeated"):  # Input has to go on arriving after the last kill, which can come late.
         duration_s += 2 * AIM_S
     settings = {} if kind == "lost" else PATIENT  # The isolated leader's session has to expire.
     case = Case(0, "confluent", shape, flaw, "none", instances)
