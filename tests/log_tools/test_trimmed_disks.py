@@ -204,7 +204,10 @@ def test_the_advice_to_start_a_broker_warns_of_an_empty_disk_if_no_record_names_
         step()
     path = incident.trimmed()
     assert repair(incident.log.path).startswith("Restore the old disks of broker 1")
-    assert repair(path).startswith("Check first that the disks of broker 1 still have the partition's messages")
+    is_starting = first_kept == "registration"
+    assert repair(path).startswith("Stop broker 1 unless" if is_starting else "Check first that the disks of broker 1")
+    assert "delete their messages" in repair(path)
+    assert ("stop broker 1 first" in repair(path)) == is_starting
 
 
 def test_the_advice_is_only_to_start_a_broker_that_has_not_registered_since_the_outage(tmp_path):

@@ -34,6 +34,14 @@ _MAY_BE_EMPTY: Final = (
     "Check first that the disks of {who} still have the partition's messages: if an empty replica is elected, all"
     " replicas delete their messages."
 )
+_STARTING: Final = "still starting"
+_LAST_IS_STARTING: Final = (
+    _STARTING,
+    (
+        "Stop {who} unless you know that its disks still have the partition's messages: if an empty replica is"
+        " elected, all replicas delete their messages. If they have, let it finish starting."
+    ),
+)
 _LACKS_DIRECTORY: Final = "without the replica's log directory, which has failed or was removed"
 _LAST_LACKS_DIRECTORY: Final = (
     _LACKS_DIRECTORY,
@@ -193,10 +201,12 @@ class _Builder:
             return _LAST_LACKS_DIRECTORY
         if (obstacle := self._obstacle(key, health.state)) is None:
             return _CANNOT_LEAD
+        reason, repair = obstacle
+        if reason == _STARTING:  # Kafka elects such a broker as soon as it is unfenced.
+            return _LAST_IS_STARTING
         # A broker that has registered during the outage can have a new disk, although no record proves it.
         broker = self._moment.health.brokers.health.get(key)
         may_have_registered = not offline.time_ms or (broker is not None and broker.registered > offline)
-        reason, repair = obstacle
         return reason, f"{_MAY_BE_EMPTY} {repair}" if may_have_registered else repair
 
     def _lacks_directory(self, key: int, state: PartitionRegistration) -> bool:
@@ -215,7 +225,7 @@ class _Builder:
         if broker is None:
             return "not registered", "Start {who}, or reassign the replicas to other brokers."
         if broker.fenced and self._moment.health.brokers.health[key].starts:
-            return "still starting", "Let {who} finish starting."
+            return _STARTING, "Let {who} finish starting."
         if broker.fenced:
             return "fenced", "Start {who}."
         if broker_state(broker) != UNFENCED:
@@ -282,7 +292,8 @@ def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Ex
 
 def _last_resort(last: _Replicas, winner: str) -> str:
     """Advise an unclean election. Kafka prefers the `last` in-sync replicas even then, so an empty one must not run."""
-    rivals = sorted({each.broker for each in last if each.state in (_EMPTIED[0], _CANNOT_LEAD[0], _LACKS_DIRECTORY)})
+    may_run = _EMPTIED[0], _CANNOT_LEAD[0], _LACKS_DIRECTORY, _STARTING
+    rivals = sorted({each.broker for each in last if each.state in may_run})
     first = f"stop {brokers_text(rivals)} first; then " if rivals else ""
     return f" If that is impossible, {first}{_UNCLEAN_ELECTION} elects {winner} and can lose messages."
 
