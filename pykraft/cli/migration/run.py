@@ -17,6 +17,7 @@ from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, in_trio, json_opt
 from pykraft.cli.migration.terminal import interruptible, say_with_time
 from pykraft.errors import is_expected, root_causes
 from pykraft.migration_tools.orchestrator.afterwards import left_to_do
+from pykraft.migration_tools.orchestrator.agents import AgentsCluster
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.migrate import load_cluster, load_files, migrate
 from pykraft.migration_tools.orchestrator.plan import Plan
@@ -113,7 +114,8 @@ async def _run(options: argparse.Namespace) -> int:
             print(text)
         return CHECK_FAILED if found.waiting_for else DONE
     try:
-        async with interruptible(cluster.nodes.values()), cluster.opened():
+        # A signal must not close the ZooKeeper session, through which an interrupted run may withdraw its goal.
+        async with cluster.opened(), interruptible(cluster.nodes.values()):
             result = await migrate(
                 cluster,
                 options.until,
@@ -157,7 +159,7 @@ def _last_line(options: argparse.Namespace, cluster: PlannedCluster) -> str:
         summary += f". {cluster.about_controller()}"
     elif state is not None and state.has_no_controller:
         summary += ", and the cluster may have no controller"
-    if cluster.plan.agents:
+    if isinstance(cluster, AgentsCluster) and not cluster.is_goal_withdrawn:
         summary += "; the agents keep their goal"
     return f"stopped: {summary}. Continue with: {shlex.join(['pykraft', 'migration', *arguments])}"
 

@@ -128,6 +128,8 @@ class AgentsCluster(PlannedCluster):
     own: ManagedNode | None = None
     step_failure = ""
     """The error of the last step that this process has tried as the orchestrator, or an empty string."""
+    is_goal_withdrawn = False
+    """Whether this process has withdrawn the goal of its latest run from the agents."""
     _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:

@@ -53,7 +53,6 @@ from pykraft.migration_tools.orchestrator.waits import Wait
 from pykraft.migration_tools.orchestrator.znodes import SharedState
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
-from pykraft.zookeeper.port import ZooKeeperPort
 
 LOOK_INTERVAL_S: Final = 15.0
 """The interval at which the CLI polls the cluster while agents do the work, to show what they are waiting for."""
@@ -80,7 +79,7 @@ _ABOUT_TO_STEP: Final = "the agents are about to take the next step"
 class _OldAgents:
     """The problems with files that agents of pykraft 0.14 would ignore, as of the last successful poll.
 
-    There are any only while such agents have a goal because the cluster needs a controller first.
+    Such agents get a goal despite these problems only if the cluster needs a controller first.
     """
 
     problems: Sequence[str] = ()
@@ -110,7 +109,8 @@ async def migrate(
 ) -> RunResult:
     """Bring an opened cluster to a `goal`, which is a key of GOALS. The other arguments are those of `Runner`.
 
-    If the nodes have agents, one approval covers all changes, and the agents continue after this function returns.
+    If the nodes have agents, one approval covers all changes, and the agents continue after this function returns,
+    unless an agent of pykraft 0.14 would give a node a wrong file.
     """
     phases = GOALS[goal]
     if not isinstance(cluster, AgentsCluster):
@@ -131,19 +131,18 @@ async def migrate(
 async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float) -> Outcome:
     """Give the agents a goal and wait for them. However the wait ends, old agents keep no goal with a wrong file."""
     port, phases, old = await cluster.connected(), GOALS[goal], _OldAgents()
-    progress.phase = phases[0].name
+    progress.phase, cluster.is_goal_withdrawn = phases[0].name, False
     if await cluster.has_old_agent() and (step := await _look(cluster, phases, progress, old)).action is Action.REFUSE:
-        return await _withdraw(port, goal, step.reasons, progress)
+        return await _withdraw(cluster, goal, step.reasons, progress)
     try:
         await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
         return await _await_goal(cluster, goal, progress, timeout_s, old)
     finally:
-        if old.problems:
-            outcome = None
+        if old.problems and not cluster.is_goal_withdrawn:
             with trio.move_on_after(_WITHDRAWAL_TIMEOUT_S) as scope, suppress(ZooKeeperError):
                 scope.shield = True
-                outcome = await _withdraw(port, goal, [*old.problems, _WITHDRAWN], progress)
-            if outcome is None:
+                await _withdraw(cluster, goal, [*old.problems, _WITHDRAWN], progress)
+            if not cluster.is_goal_withdrawn:
                 progress.report(_NOT_WITHDRAWN)
 
 
@@ -177,7 +176,7 @@ async def _await_goal(
         if is_news or is_urgent or old.problems or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
             step, looked_s = await _look(cluster, phases, progress, old), trio.current_time()
             if step.action is Action.REFUSE and await cluster.has_old_agent():
-                return await _withdraw(port, goal, step.reasons, progress)
+                return await _withdraw(cluster, goal, step.reasons, progress)
             step, is_urgent = trend.advised(step, looked_s), step.is_urgent
             if failing is None and state.node_id is not None and cluster.failures():
                 failing, since_s = (state.node_id, state.mode), looked_s
@@ -201,9 +200,10 @@ async def _await_goal(
     return Outcome.TIMED_OUT
 
 
-async def _withdraw(port: ZooKeeperPort, goal: str, reasons: Sequence[str], progress: Progress) -> Outcome:
+async def _withdraw(cluster: AgentsCluster, goal: str, reasons: Sequence[str], progress: Progress) -> Outcome:
     """Record a goal as refused, as the leading agent would. That also ends the agents' work on any other goal."""
-    await update_state(port, goal=goal, reached=goal, request=secrets.token_hex(8))
+    await update_state(await cluster.connected(), goal=goal, reached=goal, request=secrets.token_hex(8))
+    cluster.is_goal_withdrawn = True
     progress.report("\n".join(reasons))
     return Outcome.REFUSED
 
@@ -211,8 +211,8 @@ async def _withdraw(port: ZooKeeperPort, goal: str, reasons: Sequence[str], prog
 async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress, old: _OldAgents) -> Step:
     """Poll the cluster without the lock, update `progress`, and return the step that the agents should take next.
 
-    If an old agent could give a node a wrong file, the step is a refusal. The cluster first needs a controller, though:
-    until then the problems are kept in `old`, so that the caller polls again at once.
+    If an old agent could give a node a wrong file, the step is a refusal. The cluster first needs a controller, though.
+    The problems are kept in `old`, so that the caller polls again at once, and withdraws the goal at the end.
     """
     try:
         state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
@@ -224,12 +224,11 @@ async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progr
     # A further restart stays among the changes that are left until its broker is back.
     progress.number = max(progress.number, progress.total - left + (step.node is not None))
     progress.phase = step.phase
-    old.problems = ()
-    if not (problems := cluster.problems_for_old_agents(state, phases)):
+    problems = old.problems = cluster.problems_for_old_agents(state, phases)
+    if not problems:
         return step
     if state.has_no_controller or (state.is_claimed and state.is_last_change_a_stop):
         progress.warn([*problems, _KEEP_RUNNING])
-        old.problems = problems
         return step
     return Step(Action.REFUSE, step.phase, reasons=problems)
 

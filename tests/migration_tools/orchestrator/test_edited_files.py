@@ -1,6 +1,8 @@
 """Runs and rollbacks of simulated nodes whose properties files an operator has edited."""
 
 import math
+import signal
+from argparse import Namespace
 from functools import partial
 from pathlib import Path
 
@@ -8,19 +10,21 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from pykraft.cli.migration import run as command
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.polling import async_poll
 from pykraft.migration_tools.orchestrator import agents
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.lock import read_state
+from pykraft.migration_tools.orchestrator.lock import read_state, update_state
 from pykraft.migration_tools.orchestrator.managed_node import ChangeError
 from pykraft.migration_tools.orchestrator.migrate import load_files, migrate
 from pykraft.migration_tools.orchestrator.node_properties import Mode
-from pykraft.migration_tools.orchestrator.runner import Outcome, approve_all, dry_run
+from pykraft.migration_tools.orchestrator.runner import approve_all, dry_run
 from pykraft.migration_tools.orchestrator.steps import GOALS
 from pykraft.migration_tools.orchestrator.znodes import report_path
 from pykraft.testing.migration.nodes import edit_config
 from pykraft.testing.zookeeper_access import connected
+from pykraft.zookeeper.errors import ZooKeeperError
 from tests.migration_tools.dual_write import DEADLINE_S
 from tests.migration_tools.orchestrator.running_agents import poll_quickly, with_agents
 
@@ -310,10 +314,17 @@ def test_old_agents_keep_the_goal_of_a_rollback_only_until_zookeeper_has_taken_o
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True], ids=["it times out", "it is interrupted"])
-def test_old_agents_lose_a_goal_with_a_wrong_file_when_the_command_ends(operator_at, old_agents, is_interrupted):
+def test_old_agents_lose_a_goal_with_a_wrong_file_when_the_command_ends(
+    operator_at, old_agents, monkeypatch, capsys, is_interrupted
+):
     operator = operator_at("kraft-brokers")
-    operator.nodes.operate("stop", CONTROLLER)
+    nodes = operator.nodes
+    nodes.operate("stop", CONTROLLER)
     operator.edit(2, {CONNECT: None}, ".before-migration")
+    plan, connect = replace(nodes.plan, agents=True), partial(connected, nodes.zookeeper)
+    monkeypatch.setattr(command, "load_cluster", lambda _: agents.AgentsCluster(plan, nodes.directory, connect))
+    options = Namespace(plan="plan.toml", dry_run=False, until="back", approve="never", json=False)
+    options.timeout = DEADLINE_S if is_interrupted else 1
 
     async def shared_state():
         async with connected(operator.nodes.zookeeper) as port:
@@ -322,22 +333,45 @@ def test_old_agents_lose_a_goal_with_a_wrong_file_when_the_command_ends(operator
     async def has_goal():
         return (await shared_state()).goal == "back"
 
-    async def use(set_goal):
+    async def use(_):
         assert await async_poll(operator.have_agents_reported, DEADLINE_S)
-        run = partial(set_goal, reporter=operator.lines.append)
-        if is_interrupted:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(partial(run, timeout_s=DEADLINE_S))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(command._run, options)
+            if is_interrupted:
                 assert await async_poll(has_goal, DEADLINE_S)
-                nursery.cancel_scope.cancel()
-        else:
-            assert (await run(timeout_s=1)).outcome == Outcome.TIMED_OUT
+                signal.raise_signal(signal.SIGINT)
         state = await shared_state()
         assert (state.goal, state.reached) == ("back", "back")
 
     with_agents(operator.nodes, use, "back")
-    assert all(each in operator.lines[-1] for each in (NO_ADDRESS, "has withdrawn"))
-    assert "They keep trying" not in str(operator.lines)
+    printed = capsys.readouterr().err
+    assert all(each in printed for each in ("has no zookeeper.connect", "has withdrawn", "stopped: "))
+    assert not any(each in printed for each in ("They keep trying", "keep their goal"))
+
+
+def test_a_withdrawal_of_the_old_agents_goal_is_repeated_if_zookeeper_fails(operator_at, old_agents, monkeypatch):
+    operator = operator_at("dual-write")
+    operator.nodes.plan = replace(operator.plan, settle_s=DEADLINE_S, accept=("log-unreadable",))
+    Path(f"{operator.nodes.path(CONTROLLER)}.before-migration").unlink()
+    operator.nodes.operate("stop", CONTROLLER)
+    operator.edit(2, {CONNECT: None})
+    errors = [ZooKeeperError("no response")]
+
+    async def update_or_fail(port, **fields):
+        if fields["reached"] and errors:
+            raise errors.pop()
+        await update_state(port, **fields)
+
+    async def use(set_goal):
+        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
+        with pytest.raises(ZooKeeperError, match="no response"):
+            await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)
+        async with connected(operator.nodes.zookeeper) as port:
+            assert (await read_state(port)).reached == "back"
+
+    monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.update_state", update_or_fail)
+    with_agents(operator.nodes, use, "back")
+    assert "has withdrawn" in operator.lines[-1]
 
 
 def test_the_command_warns_that_an_old_agent_misjudges_the_mode_of_another_node(operator_at, monkeypatch):
