@@ -47,12 +47,17 @@ class Explanations:
         return used
 
     def _recreated_topic(self, _kafka, pykraft):
-        """Ignore pykraft's initial requests to a returning broker if they delete replicas removed while it was away."""
+        """Ignore pykraft's initial requests to a returning broker if they delete replicas removed while it was away.
+
+        A restarted broker is told of deleted topics only after its first metadata, and only if their names are free.
+        """
         requests = pykraft["requests"].get(self._returned, [])
         lost = {each for each in self._removed if each[0] == self._returned}
         self._removed -= lost
         while requests and _deletes(requests[0]) and _stopped(requests[0], self._returned) <= lost:
             del requests[0]
+        names_in_use = {name for _, name, *_ in self._replicas}
+        requests[1:] = [each for each in requests[1:] if not _deletes_other_topics(each, names_in_use)]
 
     def _full_requests(self, kafka, pykraft):
         for broker, requests in kafka["requests"].items() if kafka["operation"][0] in _SYNCS else ():
@@ -167,6 +172,12 @@ def _deletes(request):
         (each["topic_id"], state["partition_index"]): state for each in topics for state in each["partition_states"]
     }
     return bool(last) and all(state["leader"] == DELETED for state in last.values())
+
+
+def _deletes_other_topics(request, names):
+    """Return whether `request` is an UpdateMetadata that only deletes topics, none of which has one of the `names`."""
+    is_deletion = request["api"] == "UpdateMetadata" and _deletes(request)
+    return is_deletion and names.isdisjoint(topic["topic_name"] for topic in request["topic_states"])
 
 
 def _stopped(request, broker):

@@ -8,11 +8,14 @@ from tests.migration.procedures.generator import draw_story
 from tests.migration.procedures.mistakes import MISTAKES, ending
 from tests.migration.stories.comparison import compare
 from tests.migration.stories.recording import record, repeat
-from tests.support.profile import MANY_EXAMPLES, seeds
+from tests.support.profile import MANY_EXAMPLES, fixed_nightly_seeds, seeds
+
+RESTARTS_AFTER_A_DELETION = 60342676
+"""A seed with which a broker restarts, and has missed the deletion of a topic."""
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", seeds(1, nightly=10))
+@pytest.mark.parametrize("seed", [*seeds(1, nightly=10), *fixed_nightly_seeds([RESTARTS_AFTER_A_DELETION])])
 def test_a_generated_migration_matches_kafkas_apart_from_known_differences(lab, tmp_path, seed):
     steps = 500 if MANY_EXAMPLES else 120
     server = lab.zookeeper(extra={"forceSync": "no"}).address
