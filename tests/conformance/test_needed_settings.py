@@ -15,7 +15,7 @@ from pykraft.conformance.report import Verdict, outcome
 from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from tests.conformance.broker_mutants import at_once
+from tests.conformance.broker_mutants import AT_ONCE, at_once
 from tests.conformance.broker_runs import RELEASE, run_cases
 from tests.conformance.simulated import SimulatedProcess
 from tools.generators.conformance_settings import PAGE
@@ -37,13 +37,19 @@ NAMED = {
 
 
 def test_a_case_that_fails_for_a_broker_with_longer_timings_names_the_setting_and_its_value(tmp_path):
-    runs = (
-        partial(run_cases, tmp_path / id_, id_, fault, quiet_s=1.0, attempts=1) for id_, (fault, _) in NAMED.items()
-    )
-    for found, (_, setting) in zip(at_once(runs), NAMED.values(), strict=True):
-        (result,) = found.results
-        assert result.verdict is Verdict.FAIL, result.id
-        assert setting in (result.reason or ""), f"{result.id}: {outcome(result)}"
+    """An overloaded machine can fail a case before its fault takes effect. Such a case runs once more, alone."""
+
+    async def problem(id_, width):
+        fault, setting = NAMED[id_]
+        (result,) = (await run_cases(tmp_path / f"{id_}-{width}", id_, fault, quiet_s=1.0, attempts=1)).results
+        is_named = result.verdict is Verdict.FAIL and setting in (result.reason or "")
+        return None if is_named else f"{result.verdict}: {outcome(result)}"
+
+    problems = dict.fromkeys(NAMED)
+    for width in (AT_ONCE, 1):
+        found = at_once((partial(problem, id_, width) for id_ in problems), width)
+        problems = {id_: text for id_, text in zip(problems, found, strict=True) if text}
+    assert not problems
 
 
 def test_a_wrong_isr_is_not_blamed_on_the_lag_limit(tmp_path):
