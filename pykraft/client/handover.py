@@ -32,6 +32,8 @@ from pykraft.protocol.uuids import ZERO_UUID, uuid_to_text
 from pykraft.raft.requests import describe_quorum
 from pykraft.security.client import ClientSecurity
 
+_ENDPOINT_TYPE_SINCE: Final = 1
+"""The first version of DescribeCluster that a controller serves."""
 TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 1.0
 ELECTION_TIMEOUT_S: Final = 30.0
@@ -231,9 +233,12 @@ async def read_facts(controllers: Sequence[str], security: ClientSecurity | None
     """Read the cluster state from the leader among `controllers`, each HOST:PORT. Raises NodeRequestError."""
     async with connected_to_leader(controllers, TIMEOUT_S, security) as (leader, quorum):
         described = await leader.ask(describe_quorum(), DescribeQuorumResponseData)
-        cluster = await leader.ask(DescribeClusterRequestData(endpoint_type=CONTROLLERS), DescribeClusterResponseData)
+        request, cluster_id = DescribeClusterRequestData(endpoint_type=CONTROLLERS), ""
+        # Controllers before 3.7 lack this API. Their quorum is static, and its next step needs no cluster id.
+        if leader.supports(request.API_KEY, _ENDPOINT_TYPE_SINCE):
+            cluster_id = (await leader.ask(request, DescribeClusterResponseData)).cluster_id
         image = await read_image(leader, quorum, lambda record, offset: None)
-        return ClusterFacts(leader.address, cluster.cluster_id, described.topics[0].partitions[0], image)
+        return ClusterFacts(leader.address, cluster_id, described.topics[0].partitions[0], image)
 
 
 async def hand_over(

@@ -101,6 +101,12 @@ def test_outgrow_asks_the_operator_to_upgrade_a_static_quorum_to_kraft_version_1
     )
 
 
+def test_a_controller_without_describe_cluster_gets_the_advice_for_a_static_quorum(capsys):
+    with controller(release="3.6", **QUICK) as old:
+        main(["outgrow", "--bootstrap-controller", old.address, "--leaving", str(old.node_id)])
+    assert "The quorum is static" in capsys.readouterr().out
+
+
 async def test_a_broker_that_does_not_support_kraft_version_1_blocks_the_quorum_handover(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery)
     async with connected(node) as client:

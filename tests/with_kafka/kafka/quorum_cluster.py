@@ -54,15 +54,17 @@ def create_topic(broker: Node, name: str) -> None:
 def facts_when(controllers: list[str], what: str, holds: Callable[[ClusterFacts], bool] = bool) -> ClusterFacts:
     """Wait until the quorum has a leader whose view of the cluster satisfies `holds`, and return that view."""
     seen: list[ClusterFacts] = []
+    errors: list[str] = []
 
     def look() -> bool:
         try:
             seen[:] = [trio.run(read_facts, controllers)]
-        except NodeRequestError:
+        except NodeRequestError as error:
+            errors[:] = [str(error)]
             return False
         return holds(seen[0])
 
-    until(look, what, lambda: str([each.quorum for each in seen]))
+    until(look, what, lambda: str([each.quorum for each in seen] + errors))
     return seen[0]
 
 
