@@ -8,17 +8,15 @@ SESSION_TIMEOUT_MS = 1_000
 
 
 def run(stage: ScenarioRun) -> None:
-    with stage.controller(broker_session_timeout_ms=SESSION_TIMEOUT_MS) as c:
-        stalled = c.on("BrokerHeartbeat", hold=True, nth=8, times=None, optional=True)
-        with stage.brokers():
-            stage.event(c, "broker_fenced", "fences broker {broker_id}: its heartbeats get no response")
-            stalled.release()
-            stage.tell("controller", "responds to heartbeats again")
-            c.wait(
-                lambda image: image.brokers and not any(broker.fenced for broker in image.brokers.values()), TIMEOUT_S
-            )
-            stage.tell("controller", "has unfenced both brokers")
-            stage.migrated(c)
+    with stage.controller(broker_session_timeout_ms=SESSION_TIMEOUT_MS) as c, stage.brokers():
+        c.wait_event("broker_unfenced", TIMEOUT_S)  # Only an unfenced broker can be fenced.
+        stalled = c.on("BrokerHeartbeat", hold=True, times=None, optional=True)
+        stage.event(c, "broker_fenced", "fences broker {broker_id}: its heartbeats get no response")
+        stalled.release()
+        stage.tell("controller", "responds to heartbeats again")
+        c.wait(lambda image: image.brokers and not any(broker.fenced for broker in image.brokers.values()), TIMEOUT_S)
+        stage.tell("controller", "has unfenced both brokers")
+        stage.migrated(c)
 
 
 SCENARIO = Scenario(
