@@ -347,6 +347,7 @@ def test_old_agents_lose_a_goal_with_a_wrong_file_when_the_command_ends(
     printed = capsys.readouterr().err
     assert all(each in printed for each in ("has no zookeeper.connect", "has withdrawn", "stopped: "))
     assert not any(each in printed for each in ("They keep trying", "keep their goal"))
+    assert ("the agents made no progress" in printed) != is_interrupted
 
 
 def test_a_withdrawal_of_the_old_agents_goal_is_repeated_if_zookeeper_fails(operator_at, old_agents, monkeypatch):
