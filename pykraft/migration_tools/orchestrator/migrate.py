@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import secrets
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -132,18 +131,29 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
     """Give the agents a goal and wait for them. However the wait ends, old agents keep no goal with a wrong file."""
     port, phases, old = await cluster.connected(), GOALS[goal], _OldAgents()
     progress.phase, cluster.is_goal_withdrawn = phases[0].name, False
-    if await cluster.has_old_agent() and (step := await _look(cluster, phases, progress, old)).action is Action.REFUSE:
-        return await _withdraw(cluster, goal, step.reasons, progress)
     try:
+        if await cluster.has_old_agent():
+            step = await _look(cluster, phases, progress, old)
+            if step.action is Action.REFUSE:
+                return await _withdraw(cluster, goal, step.reasons, progress)
         await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
         return await _await_goal(cluster, goal, progress, timeout_s, old)
     finally:
         if old.problems and not cluster.is_goal_withdrawn:
-            with trio.move_on_after(_WITHDRAWAL_TIMEOUT_S) as scope, suppress(ZooKeeperError):
-                scope.shield = True
-                await _withdraw(cluster, goal, [*old.problems, _WITHDRAWN], progress)
-            if not cluster.is_goal_withdrawn:
-                progress.report(_NOT_WITHDRAWN)
+            await _insist_on_withdrawal(cluster, goal, old.problems, progress)
+
+
+async def _insist_on_withdrawal(cluster: AgentsCluster, goal: str, problems: Sequence[str], progress: Progress) -> None:
+    """Try for a limited time to withdraw a goal, even after an interruption, and report an error if that fails."""
+    with trio.move_on_after(_WITHDRAWAL_TIMEOUT_S) as scope:
+        scope.shield = True
+        while not cluster.is_goal_withdrawn:
+            try:
+                await _withdraw(cluster, goal, [*problems, _WITHDRAWN], progress)
+            except ZooKeeperError:
+                await trio.sleep(POLL_INTERVAL_S)
+    if not cluster.is_goal_withdrawn:
+        progress.report("\n".join([*problems, _NOT_WITHDRAWN]))
 
 
 async def _await_goal(

@@ -3,6 +3,7 @@
 import math
 import signal
 from argparse import Namespace
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -373,6 +374,37 @@ def test_a_withdrawal_of_the_old_agents_goal_is_repeated_if_zookeeper_fails(oper
     monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.update_state", update_or_fail)
     with_agents(operator.nodes, use, "back")
     assert "has withdrawn" in operator.lines[-1]
+
+
+@pytest.mark.parametrize("is_refused_at_once", [False, True])
+@pytest.mark.parametrize("recovers", [False, True])
+def test_the_command_insists_on_a_withdrawal_and_says_to_stop_the_agents_if_zookeeper_keeps_failing(
+    operator_at, old_agents, monkeypatch, is_refused_at_once, recovers
+):
+    operator = operator_at("kraft-brokers")
+    if not is_refused_at_once:
+        operator.nodes.operate("stop", CONTROLLER)
+    operator.edit(2, {CONNECT: None}, ".before-migration")
+    failures_left = 2 if recovers else math.inf
+
+    async def update_or_fail(port, **fields):
+        nonlocal failures_left
+        if fields["reached"] and failures_left:
+            failures_left -= 1
+            raise ZooKeeperError("no response")
+        await update_state(port, **fields)
+
+    async def use(set_goal):
+        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
+        with suppress(ZooKeeperError):
+            await set_goal(timeout_s=1, reporter=operator.lines.append)
+
+    monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.update_state", update_or_fail)
+    if not recovers:
+        monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate._WITHDRAWAL_TIMEOUT_S", 0.5)
+    with_agents(operator.nodes, use, "back")
+    assert "has no zookeeper.connect" in operator.lines[-1]
+    assert ("has withdrawn" if recovers else "Stop the agents") in operator.lines[-1]
 
 
 def test_the_command_warns_that_an_old_agent_misjudges_the_mode_of_another_node(operator_at, monkeypatch):
