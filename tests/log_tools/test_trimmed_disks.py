@@ -48,8 +48,8 @@ def losses(path):
     return [(each.kind, each.topic, each.offset) for each in open_log(path).diagnose(risks=True) if each.kind in kinds]
 
 
-def repair(path):
-    (found,) = (each for each in open_log(path).diagnose() if each.kind == "offline-partition")
+def repair(path, kind="offline-partition"):
+    (found,) = (each for each in open_log(path).diagnose() if each.kind == kind)
     return found.repair
 
 
@@ -204,10 +204,11 @@ def test_the_advice_to_start_a_broker_warns_of_an_empty_disk_if_no_record_names_
         step()
     path = incident.trimmed()
     assert repair(incident.log.path).startswith("Restore the old disks of broker 1")
-    is_starting = first_kept == "registration"
-    assert repair(path).startswith("Stop broker 1 unless" if is_starting else "Check first that the disks of broker 1")
+    assert repair(path).startswith("Stop broker 1, or keep broker 1 stopped, unless")
     assert "delete their messages" in repair(path)
-    assert ("stop broker 1 first" in repair(path)) == is_starting
+    assert "stop broker 1 first" in repair(path)
+    for each in (incident.log.path, path):
+        assert repair(each, "fenced-broker").startswith("Follow the advice for its offline partitions first")
 
 
 def test_the_advice_is_only_to_start_a_broker_that_has_not_registered_since_the_outage(tmp_path):
@@ -217,3 +218,4 @@ def test_the_advice_is_only_to_start_a_broker_that_has_not_registered_since_the_
     incident.fail("orders")
     assert repair(incident.trimmed()) == repair(incident.log.path)
     assert repair(incident.log.path).startswith("Start broker 1.")
+    assert repair(incident.log.path, "fenced-broker").startswith("Start it")

@@ -11,6 +11,7 @@ from pykraft.image.model import DIRECTORY_LOST, BrokerRegistration, ZkMigrationS
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.broker_health import FLAP_GAP_MS, REPEATS_MIN, TOGETHER_MS, Event, Stop
 from pykraft.log_tools.diagnosis.health import Moment
+from pykraft.log_tools.diagnosis.partitions import brokers_that_may_be_empty
 from pykraft.log_tools.diagnosis.problems import Explanation, Problem, Repeats, Subject, repeated
 from pykraft.log_tools.formatting import brokers_text
 from pykraft.protocol.uuids import Uuid, uuid_to_text
@@ -18,6 +19,10 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 NAMES_SHOWN_MAX: Final = 10
 _CHECK_CONTROLLER: Final = "Check the active controller for pauses, overload and errors, and the network to it."
 _CHECK_SESSION: Final = "Look for crashes, long GC pauses and network faults, and check broker.session.timeout.ms."
+_OFFLINE_FIRST: Final = (
+    "Follow the advice for its offline partitions first: if it returns without their messages, all replicas delete"
+    " them."
+)
 
 
 def broker_problems(moment: Moment) -> Iterator[Problem]:
@@ -34,12 +39,16 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
     states = (each.state for each in moment.health.partitions.unhealthy(moment.image))
     out_of_sync = {key for state in states for key in state.replicas if key not in state.isr}
     together = _fenced_together(moment)
+    may_be_empty = brokers_that_may_be_empty(moment)
     yield from _common_causes(moment, together)
     for broker in moment.registrations():
         if broker.is_migrating_zk_broker and moment.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
             yield _left_in_zookeeper_mode(broker).of(Subject(moment.undated, broker=broker.id))
         elif broker.fenced and broker.id not in together:
-            explanation = Explanation("fenced-broker", "{has} been fenced since {when}", *_why_fenced(moment, broker))
+            cause, repair = _why_fenced(moment, broker)
+            if broker.id in may_be_empty:
+                repair = f"{_OFFLINE_FIRST} {repair}"
+            explanation = Explanation("fenced-broker", "{has} been fenced since {when}", cause, repair)
             since = health[broker.id].since
             if health[broker.id].stop is Stop.UNKNOWN:  # Kafka 4.0 fences a fenced broker again.
                 since = since._replace(time_ms=0)

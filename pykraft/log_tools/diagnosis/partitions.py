@@ -31,16 +31,8 @@ _CANNOT_LEAD: Final = (
     ),
 )
 _MAY_BE_EMPTY: Final = (
-    "Check first that the disks of {who} still have the partition's messages: if an empty replica is elected, all"
-    " replicas delete their messages."
-)
-_STARTING: Final = "still starting"
-_LAST_IS_STARTING: Final = (
-    _STARTING,
-    (
-        "Stop {who} unless you know that its disks still have the partition's messages: if an empty replica is"
-        " elected, all replicas delete their messages. If they have, let it finish starting."
-    ),
+    "Stop {who}, or keep {who} stopped, unless you know that the disks there still have the partition's messages: if"
+    " an empty replica is elected, all replicas delete their messages. If they have, "
 )
 _LACKS_DIRECTORY: Final = "without the replica's log directory, which has failed or was removed"
 _LAST_LACKS_DIRECTORY: Final = (
@@ -60,13 +52,15 @@ class _Replica(NamedTuple):
     """An out-of-sync replica, with the text fragments that describe it.
 
     `state` completes "broker N is ...". `repair` is a template with `{who}` for the broker. In a summary, `in_general`
-    replaces a `state` that names another broker.
+    replaces a `state` that names another broker. `may_be_empty` marks a last in-sync replica that can have lost its
+    messages.
     """
 
     broker: int
     state: str
     repair: str
     in_general: str = ""
+    may_be_empty: bool = False
 
 
 _Replicas = tuple[_Replica, ...]
@@ -98,6 +92,13 @@ def partition_problems(moment: Moment) -> Iterable[Problem]:
     return builder.problems()
 
 
+def brokers_that_may_be_empty(moment: Moment) -> set[int]:
+    """Return the brokers that are a last in-sync replica of an offline partition, and can have lost its messages."""
+    builder = _Builder(moment)
+    offline = (health for health in moment.health.partitions.unhealthy(moment.image) if health.offline)
+    return {each.broker for health in offline for each in builder.last_replicas(health) if each.may_be_empty}
+
+
 def assumption(setting: MinIsr) -> str | None:
     """Return `min.insync.replicas=N` if the value is assumed, or None if it comes from the log."""
     return f"{MIN_ISR}={setting.value}" if setting.is_assumed else None
@@ -117,7 +118,7 @@ class _Builder:
         for (summarize, facts), family in self._families.items():
             if len(family.members) > SIMILAR_PROBLEMS_MAX:
                 general = {
-                    _Replica(each.broker, each.in_general or each.state, each.repair) for each in family.replicas
+                    each._replace(state=each.in_general or each.state, in_general="") for each in family.replicas
                 }
                 summaries |= dict.fromkeys(family.members, summarize(tuple(sorted(general)), *facts))
         return [problem._replace(summary=summaries.get(explanation)) for explanation, problem in self._found.items()]
@@ -179,12 +180,9 @@ class _Builder:
 
     def _examine_offline(self, health: PartitionHealth, since: Mark) -> None:
         state, brokers = health.state, self._moment.health.brokers.health
-        last = sorted(
-            {*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER, UNKNOWN}
-        )
-        blocked = tuple(_Replica(key, *self._why_not_leader(key, health, since)) for key in last)
+        blocked = self.last_replicas(health)
         others, running = [], []
-        for key in sorted({*state.replicas} - {*last}):
+        for key in sorted({*state.replicas} - {each.broker for each in blocked}):
             obstacle = self._obstacle(key, state)
             is_back = key in brokers and brokers[key].since > since
             others.append(_Replica(key, *(obstacle or (f"{'back' if is_back else 'running'} but not in sync", ""))))
@@ -192,22 +190,32 @@ class _Builder:
         added = self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
         self._add_to_family(added, _many_offline, blocked, bool(running))
 
-    def _why_not_leader(self, key: int, health: PartitionHealth, offline: Mark) -> tuple[str, str]:
-        """Return (reason, repair advice) for one of the last in-sync replicas of an offline partition."""
+    def last_replicas(self, health: PartitionHealth) -> _Replicas:
+        """Describe the last in-sync replicas of an offline partition."""
+        state = health.state
+        last = {*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER, UNKNOWN}
+        return tuple(self._last_replica(key, health) for key in sorted(last))
+
+    def _last_replica(self, key: int, health: PartitionHealth) -> _Replica:
         if key in health.emptied:
-            return _EMPTIED
+            return _Replica(key, *_EMPTIED, may_be_empty=True)
         # This comes before the other obstacles, since the advice to start such a broker would delete the messages.
         if self._lacks_directory(key, health.state):
-            return _LAST_LACKS_DIRECTORY
+            return _Replica(key, *_LAST_LACKS_DIRECTORY, may_be_empty=True)
         if (obstacle := self._obstacle(key, health.state)) is None:
-            return _CANNOT_LEAD
+            return _Replica(key, *_CANNOT_LEAD, may_be_empty=True)
         reason, repair = obstacle
-        if reason == _STARTING:  # Kafka elects such a broker as soon as it is unfenced.
-            return _LAST_IS_STARTING
-        # A broker that has registered during the outage can have a new disk, although no record proves it.
+        if self._may_have_restarted(key, health.offline):
+            # No record has to prove a new disk, and Kafka elects the broker as soon as it is unfenced.
+            return _Replica(key, reason, _MAY_BE_EMPTY + repair[0].lower() + repair[1:], may_be_empty=True)
+        return _Replica(key, reason, repair)
+
+    def _may_have_restarted(self, key: int, offline: Mark | None) -> bool:
+        """Return whether broker `key` is starting, or may have registered since its partition went offline."""
+        if offline is None or not offline.time_ms:
+            return True
         broker = self._moment.health.brokers.health.get(key)
-        may_have_registered = not offline.time_ms or (broker is not None and broker.registered > offline)
-        return reason, f"{_MAY_BE_EMPTY} {repair}" if may_have_registered else repair
+        return broker is not None and (broker.starts is not None or broker.registered > offline)
 
     def _lacks_directory(self, key: int, state: PartitionRegistration) -> bool:
         """Return whether the registration of broker `key` lacks the log directory of its replica."""
@@ -225,7 +233,7 @@ class _Builder:
         if broker is None:
             return "not registered", "Start {who}, or reassign the replicas to other brokers."
         if broker.fenced and self._moment.health.brokers.health[key].starts:
-            return _STARTING, "Let {who} finish starting."
+            return "still starting", "Let {who} finish starting."
         if broker.fenced:
             return "fenced", "Start {who}."
         if broker_state(broker) != UNFENCED:
@@ -292,8 +300,7 @@ def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Ex
 
 def _last_resort(last: _Replicas, winner: str) -> str:
     """Advise an unclean election. Kafka prefers the `last` in-sync replicas even then, so an empty one must not run."""
-    may_run = _EMPTIED[0], _CANNOT_LEAD[0], _LACKS_DIRECTORY, _STARTING
-    rivals = sorted({each.broker for each in last if each.state in may_run})
+    rivals = sorted({each.broker for each in last if each.may_be_empty})
     first = f"stop {brokers_text(rivals)} first; then " if rivals else ""
     return f" If that is impossible, {first}{_UNCLEAN_ELECTION} elects {winner} and can lose messages."
 
