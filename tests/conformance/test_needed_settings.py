@@ -42,6 +42,7 @@ def test_a_case_that_fails_for_a_broker_with_longer_timings_names_the_setting_an
     async def problem(id_, width):
         fault, setting = NAMED[id_]
         (result,) = (await run_cases(tmp_path / f"{id_}-{width}", id_, fault, quiet_s=1.0, attempts=1)).results
+        assert result.verdict is not Verdict.PASS, id_
         is_named = result.verdict is Verdict.FAIL and setting in (result.reason or "")
         return None if is_named else f"{result.verdict}: {outcome(result)}"
 
