@@ -20,7 +20,7 @@ class Explanations:
     def __init__(self):
         self._trees = {}, {}
         self._returned = self._facts = None
-        self._replicas, self._removed = set(), set()
+        self._replicas, self._removed, self._names_seen = set(), set(), set()
 
     def remove_listed(self, kafka, pykraft, facts):
         """Remove the documented differences from both outcomes in place, and return those that occurred."""
@@ -29,6 +29,7 @@ class Explanations:
         self._facts, used = facts, []
         earlier, self._replicas = self._replicas, set(map(tuple, facts["replicas"]))
         self._removed |= {each[:3] for each in earlier - self._replicas}
+        self._names_seen |= {name for _, name, *_ in self._replicas}
         for difference in (
             Difference.RECREATED_TOPIC,
             Difference.FULL_REQUESTS,
@@ -49,7 +50,7 @@ class Explanations:
     def _recreated_topic(self, _kafka, pykraft):
         """Ignore pykraft's initial requests to a returning broker if they delete replicas removed while it was away.
 
-        A restarted broker is told of deleted topics only after its first metadata, and only if their names are free.
+        A restarted broker is told of deleted topics once, after its first metadata, and only if their names are free.
         """
         requests = pykraft["requests"].get(self._returned, [])
         lost = {each for each in self._removed if each[0] == self._returned}
@@ -57,7 +58,9 @@ class Explanations:
         while requests and _deletes(requests[0]) and _stopped(requests[0], self._returned) <= lost:
             del requests[0]
         names_in_use = {name for _, name, *_ in self._replicas}
-        requests[1:] = [each for each in requests[1:] if not _deletes_other_topics(each, names_in_use)]
+        free_names = self._names_seen - names_in_use
+        late = next((each for each in requests[1:] if _deletes_only(each, free_names)), None)
+        requests[1:] = [each for each in requests[1:] if each is not late]
 
     def _full_requests(self, kafka, pykraft):
         for broker, requests in kafka["requests"].items() if kafka["operation"][0] in _SYNCS else ():
@@ -174,10 +177,10 @@ def _deletes(request):
     return bool(last) and all(state["leader"] == DELETED for state in last.values())
 
 
-def _deletes_other_topics(request, names):
-    """Return whether `request` is an UpdateMetadata that only deletes topics, none of which has one of the `names`."""
+def _deletes_only(request, names):
+    """Return whether `request` is an UpdateMetadata that only deletes topics with some of the `names`."""
     is_deletion = request["api"] == "UpdateMetadata" and _deletes(request)
-    return is_deletion and names.isdisjoint(topic["topic_name"] for topic in request["topic_states"])
+    return is_deletion and names.issuperset(topic["topic_name"] for topic in request["topic_states"])
 
 
 def _stopped(request, broker):
