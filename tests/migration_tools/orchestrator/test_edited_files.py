@@ -3,7 +3,7 @@
 import math
 import signal
 from argparse import Namespace
-from contextlib import suppress
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -396,7 +396,7 @@ def test_the_command_insists_on_a_withdrawal_and_says_to_stop_the_agents_if_zook
 
     async def use(set_goal):
         assert await async_poll(operator.have_agents_reported, DEADLINE_S)
-        with suppress(ZooKeeperError):
+        with pytest.raises(ZooKeeperError) if is_refused_at_once else nullcontext():
             await set_goal(timeout_s=1, reporter=operator.lines.append)
 
     monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.update_state", update_or_fail)
