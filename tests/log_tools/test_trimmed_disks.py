@@ -208,7 +208,7 @@ def test_the_advice_to_start_a_broker_warns_of_an_empty_disk_if_no_record_names_
     assert "delete their messages" in repair(path)
     assert "stop broker 1 first" in repair(path)
     for each in (incident.log.path, path):
-        assert repair(each, "fenced-broker").startswith("Follow the advice for its offline partitions first")
+        assert repair(each, "fenced-broker").startswith("Do not let broker 1 run")
 
 
 def test_the_advice_is_only_to_start_a_broker_that_has_not_registered_since_the_outage(tmp_path):
@@ -219,3 +219,36 @@ def test_the_advice_is_only_to_start_a_broker_that_has_not_registered_since_the_
     assert repair(incident.trimmed()) == repair(incident.log.path)
     assert repair(incident.log.path).startswith("Start broker 1.")
     assert repair(incident.log.path, "fenced-broker").startswith("Start it")
+
+
+@pytest.mark.parametrize("only_topic", [None, "other"])
+@pytest.mark.parametrize("kind", ["under-replicated", "offline-partition"])
+def test_the_advice_for_another_partition_warns_before_it_says_to_start_a_broker_that_may_be_empty(
+    tmp_path, kind, only_topic
+):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    incident.register(NEW)
+    incident.unfence()
+    incident.log.add(*topic("other", [1, 2]))
+    remaining = {"leader": 2, "isr": [2]} if kind == "under-replicated" else {"leader": -1, "isr": [1]}
+    incident.log.add(change("other", 0, **remaining), broker(1, 2, fenced=1))
+    findings = open_log(incident.log.path).diagnose(topic=only_topic)
+    (found,) = (each for each in findings if (each.kind, each.topic) == (kind, "other"))
+    assert found.repair.startswith("Do not let broker 1 run")
+
+
+def test_the_advice_for_brokers_that_were_fenced_together_warns_of_the_one_that_is_empty(tmp_path):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    incident.register(NEW)
+    incident.unfence()
+    incident.log.add(*topic("other", [1, 2]))
+    incident.log.add(change("other", 0, leader=2, isr=[2]), broker(1, 2, fenced=1), after_s=60)
+    incident.log.add(change("other", 0, leader=-1), broker(2, 0, fenced=1))
+    repairs = {each.repair for each in open_log(incident.log.path).diagnose() if each.kind == "fenced-broker"}
+    (together,) = repairs
+    assert together.startswith("Do not let broker 1 run")
+    assert together.endswith("If the brokers are down, start them.")

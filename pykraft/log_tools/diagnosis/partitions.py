@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from functools import cached_property
 from typing import Final, Literal, NamedTuple
 
 from pykraft.common.wording import counted, listed
@@ -34,6 +35,11 @@ _MAY_BE_EMPTY: Final = (
     "Stop {who}, or keep {who} stopped, unless you know that the disks there still have the partition's messages: if"
     " an empty replica is elected, all replicas delete their messages. If they have, "
 )
+CHECK_DISKS_FIRST: Final = (
+    "Do not let {who} run before you have checked the disks there: if the last in-sync replica of an offline partition"
+    " returns empty, all replicas delete their messages."
+)
+"""Precedes any other advice to start one of the `brokers_that_may_be_empty`."""
 _LACKS_DIRECTORY: Final = "without the replica's log directory, which has failed or was removed"
 _LAST_LACKS_DIRECTORY: Final = (
     _LACKS_DIRECTORY,
@@ -92,11 +98,9 @@ def partition_problems(moment: Moment) -> Iterable[Problem]:
     return builder.problems()
 
 
-def brokers_that_may_be_empty(moment: Moment) -> set[int]:
+def brokers_that_may_be_empty(moment: Moment) -> frozenset[int]:
     """Return the brokers that are a last in-sync replica of an offline partition, and can have lost its messages."""
-    builder = _Builder(moment)
-    offline = (health for health in moment.health.partitions.unhealthy(moment.image) if health.offline)
-    return {each.broker for health in offline for each in builder.last_replicas(health) if each.may_be_empty}
+    return frozenset(_Builder(moment).may_be_empty)
 
 
 def assumption(setting: MinIsr) -> str | None:
@@ -111,6 +115,12 @@ class _Builder:
         self._found: dict[Explanation, Problem] = {}
         self._by_facts: dict[Hashable, Problem] = {}
         self._shared = {key: each for each in shared_addresses(moment.image) for key in each.brokers}
+
+    @cached_property
+    def may_be_empty(self) -> set[int]:
+        """The brokers that can have lost the messages of an offline partition, also of a topic that is left out."""
+        offline = (health for health in self._moment.health.partitions.unhealthy(self._image) if health.offline)
+        return {each.broker for health in offline for each in self._last_replicas(health) if each.may_be_empty}
 
     def problems(self) -> list[Problem]:
         """Return the collected problems. Large groups that differ only in their brokers get a shared summary."""
@@ -180,7 +190,7 @@ class _Builder:
 
     def _examine_offline(self, health: PartitionHealth, since: Mark) -> None:
         state, brokers = health.state, self._moment.health.brokers.health
-        blocked = self.last_replicas(health)
+        blocked = tuple(map(self._with_warning, self._last_replicas(health)))
         others, running = [], []
         for key in sorted({*state.replicas} - {each.broker for each in blocked}):
             obstacle = self._obstacle(key, state)
@@ -190,7 +200,7 @@ class _Builder:
         added = self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
         self._add_to_family(added, _many_offline, blocked, bool(running))
 
-    def last_replicas(self, health: PartitionHealth) -> _Replicas:
+    def _last_replicas(self, health: PartitionHealth) -> _Replicas:
         """Describe the last in-sync replicas of an offline partition."""
         state = health.state
         last = {*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER, UNKNOWN}
@@ -223,9 +233,18 @@ class _Builder:
         return broker is not None and key in state.replicas and not broker.has_online_directory(state.directory(key))
 
     def _replicas(self, health: PartitionHealth, ids: Sequence[int]) -> _Replicas:
-        return tuple(
-            _Replica(key, *(self._obstacle(key, health.state) or self._slowness(key, health))) for key in sorted(ids)
-        )
+        return tuple(self._lagging_replica(key, health) for key in sorted(ids))
+
+    def _lagging_replica(self, key: int, health: PartitionHealth) -> _Replica:
+        if obstacle := self._obstacle(key, health.state):
+            return self._with_warning(_Replica(key, *obstacle))
+        return _Replica(key, *self._slowness(key, health))
+
+    def _with_warning(self, replica: _Replica) -> _Replica:
+        """Warn before the advice to bring back a replica whose broker may be empty for another partition."""
+        if replica.broker in self.may_be_empty and not replica.may_be_empty:
+            return replica._replace(repair=f"{CHECK_DISKS_FIRST} {replica.repair}")
+        return replica
 
     def _obstacle(self, key: int, state: PartitionRegistration) -> tuple[str, str] | None:
         """Return (reason, repair advice) if the replica on broker `key` is out of service, else None."""
@@ -301,8 +320,10 @@ def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Ex
 def _last_resort(last: _Replicas, winner: str) -> str:
     """Advise an unclean election. Kafka prefers the `last` in-sync replicas even then, so an empty one must not run."""
     rivals = sorted({each.broker for each in last if each.may_be_empty})
-    first = f"stop {brokers_text(rivals)} first; then " if rivals else ""
-    return f" If that is impossible, {first}{_UNCLEAN_ELECTION} elects {winner} and can lose messages."
+    condition = "If that is impossible,"
+    if rivals:
+        condition = f"If no in-sync replica can return with the messages, stop {brokers_text(rivals)} first; then"
+    return f" {condition} {_UNCLEAN_ELECTION} elects {winner} and can lose messages."
 
 
 def _many_offline(last: _Replicas, has_running_replica: bool) -> Explanation:
