@@ -116,7 +116,7 @@ def test_chaos_findings_match_the_events_logged_by_randomly_generated_applicatio
 
     Whether the requests prove a harm depends on timing, so the share of harmed runs with a finding is only printed.
     """
-    results = list(outcomes(tmp_path, {*seeds(100, nightly=100), GIVES_UP_IN_KAFKA_GO}))
+    results = list(outcomes(tmp_path, {*seeds(24, nightly=100), GIVES_UP_IN_KAFKA_GO}))
     harmed = [outcome for outcome in results if outcome.harm]
     unexplained = sorted(str(outcome) for outcome in harmed if not outcome.found or outcome.lacks_remedy)
     share = f"{len(harmed) - len(unexplained)} of {len(harmed)} harmed applications got a finding with its remedy"

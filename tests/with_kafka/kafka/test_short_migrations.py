@@ -2,7 +2,7 @@
 
 The test looks for a rare stall (about one migration in sixty) in which a librdkafka consumer stops at the start of a
 new leader epoch. A failure reports each broker's Metadata response, what pykraft sent to the brokers, and librdkafka's
-state. librdkafka's log is in the test's directory. Only the nightly profile runs this module.
+state. librdkafka's log is in the test's directory. CI does not run this module, and a release runs a sample.
 """
 
 from __future__ import annotations
@@ -28,8 +28,9 @@ from pykraft.transport import BlockingConnection
 from tests.lab.helpers import require_whole
 from tests.support import waiting
 from tests.support.admin_calls import call_controller
+from tests.support.profile import MANY_EXAMPLES
 
-MIGRATIONS = 60
+MIGRATIONS = 60 if MANY_EXAMPLES else 8
 AT_ONCE = 2
 """The number of clusters that run concurrently, to put the machine under load."""
 RECORDING_CONTROLLER = Path(__file__).with_name("recording_controller.py")
@@ -46,7 +47,7 @@ DEADLINE_S = 240.0
 METADATA_VERSION = 12
 
 
-@pytest.mark.nightly  # takes an hour
+@pytest.mark.nightly  # Sixty migrations take an hour.
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("first", range(0, MIGRATIONS, AT_ONCE))
 def test_consumers_receive_every_message_in_repeated_short_migrations(
