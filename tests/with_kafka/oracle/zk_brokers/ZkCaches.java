@@ -39,7 +39,13 @@ public class ZkCaches {
             ObjectNode result = MAPPER.createObjectNode();
             switch (command.get("do").asText()) {
                 case "start" -> caches.put(id, inMigrationMode(id));
-                case "request" -> update(caches.get(id), command, result.putArray("ids_without_offsets"));
+                case "request" -> {
+                    try {
+                        update(caches.get(id), command, result.putArray("ids_without_offsets"));
+                    } catch (RuntimeException error) {  // A broker logs the error, and keeps its old metadata.
+                        result.put("exception", error.toString());
+                    }
+                }
                 default -> throw new IllegalArgumentException(line);
             }
             describe(caches.get(id), result);

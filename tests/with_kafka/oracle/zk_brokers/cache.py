@@ -41,6 +41,8 @@ class Cache:
         them under Kafka's controller.
         """
         self._listed = self._run("request", **encoded(request, UPDATE_METADATA_VERSION))
+        if "exception" in self._listed:
+            self._report(f"exception: {self._listed['exception']}, for {summary}")
         if kept := self._story.topics.keys() & self._listed["ids_without_offsets"]:
             self._report(f"deleted offsets: of the existing topics {kept}, by {summary}")
         if self._listed["live_brokers"] and not has_rejected:
