@@ -123,7 +123,10 @@ def questions(rng):
     ):
         yield from (("sanitize", chr(code)), ("path", f"/a{chr(code)}"), ("parseInt", chr(code)))
     for text in edited(CONFIG_ZNODES, 1_000):
-        yield "config znode", text.encode(rng.choice(["utf-8", "utf-8", "utf-8-sig", "utf-16"])).hex()
+        encoding = rng.choice(["utf-8", "utf-8", "utf-8-sig", "utf-16"])
+        # In UTF-16, Jackson reads only the low byte of each digit in an escape. pykraft reports such a znode as invalid.
+        if encoding != "utf-16" or all(part[:4].isascii() for part in text.split("\\u")[1:]):
+            yield "config znode", text.encode(encoding).hex()
     for key, definition in topic_configs(RELEASE).items():
         for text in edited(TOPIC_VALUES.get(key, [definition.default or ""]), 1_000 if key in TOPIC_VALUES else 100):
             yield from (("topic config", key, text), ("topic config at a broker's start", key, text))
