@@ -124,7 +124,7 @@ def questions(rng):
         yield from (("sanitize", chr(code)), ("path", f"/a{chr(code)}"), ("parseInt", chr(code)))
     for text in edited(CONFIG_ZNODES, 1_000):
         encoding = rng.choice(["utf-8", "utf-8", "utf-8-sig", "utf-16"])
-        # In UTF-16, Jackson reads only the low byte of each digit in an escape. pykraft reports such a znode as invalid.
+        # In UTF-16, Jackson reads only the low byte of each digit in an escape. pykraft calls such a znode invalid.
         if encoding != "utf-16" or all(part[:4].isascii() for part in text.split("\\u")[1:]):
             yield "config znode", text.encode(encoding).hex()
     for key, definition in topic_configs(RELEASE).items():
