@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
 from typing import Final
 
 from pykraft.client.api_versions import NodeApiVersions
+from pykraft.conformance.endpoint.abilities import ABILITIES, KEEP_OFFSETS, RUN_CLASSIC_GROUPS, STORE_RECORDS
 from pykraft.conformance.endpoint.allow_list import BATCH_BYTES_MAX
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.discovery import listed_versions
 from pykraft.conformance.endpoint.generator.defaults import CLIENTS, LIBRDKAFKA
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.trial import FailedError, SkippedError, Trial, require
+from pykraft.conformance.report import CONNECT
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import ErrorCode
 
@@ -27,6 +29,12 @@ _IN_FLIGHT: Final = 5
 _USUAL_BATCH_BYTES_MAX: Final = 1_000_000
 """The batch size limit that is assumed if the target does not report one. It is librdkafka's default."""
 _BATCH_OVERHEAD_MAX: Final = 80
+_ALSO_NEEDED_TO: Final = {
+    K.METADATA: [CONNECT],
+    K.INIT_PRODUCER_ID: [STORE_RECORDS],
+    K.FIND_COORDINATOR: [KEEP_OFFSETS, RUN_CLASSIC_GROUPS],
+}
+"""What else a client cannot do without an API that it uses by default, apart from that API's own ability."""
 
 
 def _offered_versions(t: Trial, version: int) -> NodeApiVersions:
@@ -42,25 +50,43 @@ def _require_as_in_version_0(t: Trial, offers: Iterable[NodeApiVersions]) -> Non
         require(f"the versions of API {key:d}, as in v0", listed.get(key), offered.get(key))
 
 
+def _stopped_by_their_offers(offers: Mapping[tuple[str, str], NodeApiVersions]) -> Iterator[tuple[str, str]]:
+    """Yield each client and the ability that it loses, because it gets no usable version of an API that others get.
+
+    `offers` has the ApiVersions response for each pair of a client's name and its client id.
+    """
+    for (name, _), offered in offers.items():
+        for key, highest in CLIENTS[name].versions.items():
+            is_usable = any(offered.supports(key, version) for version in range(highest + 1))
+            others_get_the_same = all(other.get(key) == offered.get(key) for other in offers.values())
+            if not (is_usable or others_get_the_same):
+                own = [ability for ability, (needed, _) in ABILITIES.items() if key in needed]
+                yield from ((name, ability) for ability in [*own, *_ALSO_NEEDED_TO.get(key, ())])
+
+
 def current_clients_negotiate(t: Trial) -> None:
-    offers, failures, locked_out = [], [], []
+    offers, failures, locked_out = {}, [], []
     for client in CLIENTS.values():
         for client_id in dict.fromkeys([client.producer_client_id, client.consumer_client_id]):
             begin = len(t.sequence)
             t.connect_as(client_id, client.first_correlation_id)
             try:
-                offers.append(_offered_versions(t, client.versions[K.API_VERSIONS]))
+                offers[client.name, client_id] = _offered_versions(t, client.versions[K.API_VERSIONS])
             except FailedError as failure:
                 failures.append((failure, t.sequence[begin:]))
                 # After UNSUPPORTED_VERSION, librdkafka falls back even if it cannot read the rest of the response.
                 if not (client is LIBRDKAFKA and t.connection.was_version_refused):
-                    locked_out.append(client.name)
+                    locked_out.append((client.name, CONNECT))
                 break
     if failures:
         first, t.sequence = failures[0]
-        first.locked_out = locked_out
+        first.stops = [*locked_out, *_stopped_by_their_offers(offers)]
         raise first
-    _require_as_in_version_0(t, offers)
+    try:
+        _require_as_in_version_0(t, offers.values())
+    except FailedError as failure:
+        failure.stops = list(_stopped_by_their_offers(offers))
+        raise
 
 
 def a_newer_client_negotiates(t: Trial) -> None:

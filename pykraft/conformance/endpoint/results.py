@@ -103,7 +103,7 @@ class Results:
             result.expected = failure.row.expected
             result.got = failure.row.actual
             result.sequence = list(tried.sequence)
-            stopped = [*case.stops, *((client, CONNECT) for client in failure.locked_out)]
+            stopped = [*case.stops, *failure.stops]
             result.stops = _by_ability(stopped if failure.level is Level.MUST else ())
             result = with_wire(result, tried.traffic, PASSED_BYTES_MAX)
         elif tried.problem is not None:

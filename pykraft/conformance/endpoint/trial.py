@@ -50,12 +50,12 @@ class SkippedError(Exception):
 
 
 class FailedError(Exception):
-    """The target has failed a case. `locked_out` has the clients that cannot connect for that reason."""
+    """The target has failed a case. `stops` has each client library that this breaks, with the lost ability."""
 
     def __init__(self, subject: str, expected: object, actual: object, level: Level = Level.MUST) -> None:
         self.row = Comparison(subject, str(expected), str(actual))
         self.level = level
-        self.locked_out: list[str] = []
+        self.stops: list[tuple[str, str]] = []
 
 
 def require(subject: str, expected: object, actual: object) -> None:

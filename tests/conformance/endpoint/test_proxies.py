@@ -177,6 +177,24 @@ def test_no_broker_feature_is_reported_as_working_if_no_client_can_connect(run_w
     assert {(ability.works, bool(ability.works_for_some)) for ability in report.abilities} == {(False, False)}
 
 
+@pytest.mark.parametrize(("key", "stopped"), [(K.INIT_PRODUCER_ID, {"Java's client"}), (K.PRODUCE, set())])
+def test_a_client_that_is_offered_no_usable_version_of_an_api_is_reported_as_stopped(
+    run_with, monkeypatch, key, stopped
+):
+    """Only Java's client sends ApiVersions v4. It can do with Produce v7, but knows no InitProducerId v7."""
+
+    def after(call):
+        if (call.key, call.version) == (K.API_VERSIONS, 4):
+            for api in call.response.api_keys:
+                if api.api_key == key:
+                    api.min_version = 7
+
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    code, report = run_with(Fault(after=after), *SHORT, "--case", "E-NET-00001", "--case", "E-REC")
+    assert (code, stopped_clients(report, "store records")) == (1, stopped)
+    assert [ability.works for ability in report.abilities if ability.name == "store records"] == [not stopped]
+
+
 def test_librdkafkas_mock_broker_is_reported_as_storing_records_but_unusable_by_the_java_client(
     tmp_path, monkeypatch, capsys
 ):
