@@ -84,6 +84,7 @@ class Checkout:
         program, *arguments = shlex.split(command.replace("tools/generate", "python -m tools.generators"))
         assert program == "python"
         environment = {**os.environ, "PYTHONPATH": str(self.folder), "PYTHONDONTWRITEBYTECODE": "1"}
+        environment.pop("PYKRAFT_PROFILE", None)  # A reader of the page has none, and so runs fewer releases.
         done = subprocess.run(
             [sys.executable, *arguments], cwd=self.folder, env=environment, capture_output=True, text=True, check=False
         )
