@@ -70,10 +70,11 @@ def run(c, capsys, cases, *options):
 
 
 def test_the_report_lists_missing_fencing_records_and_each_missing_api_as_separate_failure_causes(capsys):
+    """The generated histories are left out, because each rule that they break is reported as a cause of its own."""
     cases = "" if NIGHTLY else "C-REG-01 C-HB C-TOP-01 C-TOP-13 C-ISR C-ENV C-ELE-08 C-ELE-12 C-VOT-07"
     with controller("AlterPartition", "Envelope") as c:
         c.on("Fetch", change=without_records(is_fencing, with_their_batch=True), times=None)
-        code, report, screen = run(c, capsys, cases)
+        code, report, screen = run(c, capsys, cases, "--skip", "C-GEN")
 
     titles = {effects.NOT_FENCED, "AlterPartition is missing", "Envelope is missing"}
     assert (code, {each["title"] for each in report["causes"]}) == (1, titles)
