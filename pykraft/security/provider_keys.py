@@ -46,7 +46,6 @@ KEY_TYPES: Final = {
 """The type of key that each signature algorithm needs. A public key can therefore never serve as an HMAC secret."""
 _CURVES: Final = {"ES256": "P-256", "ES384": "P-384", "ES512": "P-521"}
 _COORDINATE_BYTES: Final = {"ES256": 32, "ES384": 48, "ES512": 66}
-_ANY_ALGORITHM: Final = {"RSA": "RS256", "EC": "ES256", "oct": "HS256", "OKP": "EdDSA"}
 _PUBLIC_MEMBERS: Final = ("kty", "n", "e", "crv", "x", "y", "k")
 
 
@@ -55,8 +54,10 @@ class _KeySet(msgspec.Struct):
 
 
 class _Key(NamedTuple):
+    """A JSON Web Key. PyJWT ties a key to one algorithm, so `by_algorithm` has it for each one that it can verify."""
+
     members: dict[str, Any]
-    key: Any
+    by_algorithm: dict[str, jwt.PyJWK]
 
     def allows(self, member: str, value: object) -> bool:
         """Return whether a field of this JSON Web Key is either absent or equal to `value`."""
@@ -116,7 +117,7 @@ class ProviderKeys:
         self._wanted = trio.Event()
         self._keys = self._read()
 
-    def find(self, header: Mapping[str, Any]) -> Any:
+    def find(self, header: Mapping[str, Any]) -> jwt.PyJWK:
         """Return the key for a token's header, whose `alg` is one of KEY_TYPES. Raises LoginError."""
         algorithm, key_id = header["alg"], header.get("kid")
         keys = [
@@ -134,12 +135,13 @@ class ProviderKeys:
             self._wanted.set()
             name = "no key id" if key_id is None else f"key {key_id}"
             raise LoginError(f"the token is signed with {name} and {algorithm}, and {self._shown} has no such key")
-        key = keys[0].key
+        found = keys[0].by_algorithm[algorithm]
+        key = found.key
         if KEY_TYPES[algorithm] == "RSA" and key.key_size < RSA_BITS_MIN:
             raise LoginError(f"the token's RSA key has fewer than {RSA_BITS_MIN} bits")
         if isinstance(key, bytes) and len(key) * 8 < int(algorithm[2:]):
             raise LoginError(f"the token's key is too short for {algorithm}")
-        return key
+        return found
 
     async def run(self) -> None:
         """Refresh the keys until cancelled."""
@@ -196,10 +198,12 @@ def _verification_key(members: dict[str, Any]) -> _Key | None:
         if members.get("use", "sig") != "sig" or "verify" not in members.get("key_ops", ["verify"]):
             return None
         public: dict[str, Any] = {name: members[name] for name in _PUBLIC_MEMBERS if name in members}
-        algorithm = next((name for name, curve in _CURVES.items() if curve == members.get("crv")), None)
+        curve = members.get("crv") if members["kty"] == "EC" else None
+        algorithm = next((name for name in _CURVES if _CURVES[name] == curve), None)
         if algorithm is not None:  # Kafka accepts coordinates without their leading zeros, and PyJWT does not.
             size = _COORDINATE_BYTES[algorithm]
             public |= {name: base64url_encode(base64url_decode(public[name]).rjust(size, b"\0")) for name in "xy"}
-        return _Key(members, jwt.PyJWK(public, algorithm or _ANY_ALGORITHM[members["kty"]]).key)
+        algorithms = [algorithm] if algorithm else [name for name, kind in KEY_TYPES.items() if kind == members["kty"]]
+        return _Key(members, {name: jwt.PyJWK(public, name) for name in algorithms}) if algorithms else None
     except (jwt.PyJWTError, KeyError, TypeError, ValueError):
         return None

@@ -5,14 +5,15 @@ import pytest
 
 from pykraft.security.sasl import LoginError
 from pykraft.security.unsigned_tokens import UnsignedTokenValidator
+from tests.security.identity_provider import signed_token
 
 NOW_S = 1_000
 SKEW, SCOPE = {"unsecuredValidatorAllowableClockSkewMs": "5000"}, {"unsecuredValidatorRequiredScope": "read write"}
 
 
-def validated(claims, options, key="", algorithm="none"):
+def validated(claims, options):
     claims = {name: each for name, each in ({"sub": "ann", "exp": NOW_S + 1} | claims).items() if each is not None}
-    return UnsignedTokenValidator(options).validate(jwt.encode(claims, key, algorithm), NOW_S)
+    return UnsignedTokenValidator(options).validate(jwt.encode(claims, "", "none"), NOW_S)
 
 
 @pytest.mark.parametrize(
@@ -45,5 +46,6 @@ def test_an_unsigned_token_with_invalid_claims_is_rejected(claims, options):
 
 
 def test_the_validator_for_unsigned_tokens_rejects_a_signed_token():
+    token = signed_token({"alg": "HS256"}, {"sub": "ann", "exp": NOW_S + 1}, b"k" * 32)
     with pytest.raises(LoginError):
-        validated({}, {}, "k" * 32, "HS256")
+        UnsignedTokenValidator({}).validate(token, NOW_S)
