@@ -221,17 +221,23 @@ def test_the_advice_is_only_to_start_a_broker_that_has_not_registered_since_the_
     assert repair(incident.log.path, "fenced-broker").startswith("Start it")
 
 
-@pytest.mark.parametrize("only_topic", [None, "other"])
-@pytest.mark.parametrize("kind", ["under-replicated", "offline-partition"])
-def test_the_advice_for_another_partition_warns_before_it_says_to_start_a_broker_that_may_be_empty(
-    tmp_path, kind, only_topic
-):
-    incident = Incident(tmp_path)
+def empty_broker_with_a_second_topic(folder):
+    """Return an incident in which broker 1 runs without the messages of `orders`, and also leads the topic `other`."""
+    incident = Incident(folder)
     incident.create("orders", OLD)
     incident.fail("orders")
     incident.register(NEW)
     incident.unfence()
     incident.log.add(*topic("other", [1, 2]))
+    return incident
+
+
+@pytest.mark.parametrize("only_topic", [None, "other"])
+@pytest.mark.parametrize("kind", ["under-replicated", "offline-partition"])
+def test_the_advice_for_another_partition_warns_before_it_says_to_start_a_broker_that_may_be_empty(
+    tmp_path, kind, only_topic
+):
+    incident = empty_broker_with_a_second_topic(tmp_path)
     remaining = {"leader": 2, "isr": [2]} if kind == "under-replicated" else {"leader": -1, "isr": [1]}
     incident.log.add(change("other", 0, **remaining), broker(1, 2, fenced=1))
     findings = open_log(incident.log.path).diagnose(topic=only_topic)
@@ -240,12 +246,7 @@ def test_the_advice_for_another_partition_warns_before_it_says_to_start_a_broker
 
 
 def test_the_advice_for_brokers_that_were_fenced_together_warns_of_the_one_that_is_empty(tmp_path):
-    incident = Incident(tmp_path)
-    incident.create("orders", OLD)
-    incident.fail("orders")
-    incident.register(NEW)
-    incident.unfence()
-    incident.log.add(*topic("other", [1, 2]))
+    incident = empty_broker_with_a_second_topic(tmp_path)
     incident.log.add(change("other", 0, leader=2, isr=[2]), broker(1, 2, fenced=1), after_s=60)
     incident.log.add(change("other", 0, leader=-1), broker(2, 0, fenced=1))
     repairs = {each.repair for each in open_log(incident.log.path).diagnose() if each.kind == "fenced-broker"}
