@@ -11,7 +11,7 @@ from pykraft.conformance.endpoint.abilities import ABILITIES, KEEP_OFFSETS, RUN_
 from pykraft.conformance.endpoint.allow_list import BATCH_BYTES_MAX
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.discovery import listed_versions
-from pykraft.conformance.endpoint.generator.defaults import CLIENTS, LIBRDKAFKA
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS, LIBRDKAFKA, Defaults
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.trial import FailedError, SkippedError, Trial, require
 from pykraft.conformance.report import CONNECT
@@ -50,13 +50,24 @@ def _require_as_in_version_0(t: Trial, offers: Iterable[NodeApiVersions]) -> Non
         require(f"the versions of API {key:d}, as in v0", listed.get(key), offered.get(key))
 
 
+def _ids_that_send(client: Defaults, key: ApiKey) -> set[str]:
+    """Return the client ids under which a client library uses an API: its producer's, its consumer's, or both."""
+    if key in (K.API_VERSIONS, K.METADATA):
+        return {client.producer_client_id, client.consumer_client_id}
+    if key in (K.PRODUCE, K.INIT_PRODUCER_ID):
+        return {client.producer_client_id}
+    return {client.consumer_client_id}
+
+
 def _stopped_by_their_offers(offers: Mapping[tuple[str, str], NodeApiVersions]) -> Iterator[tuple[str, str]]:
     """Yield each client and the ability that it loses, because it gets no usable version of an API that others get.
 
     `offers` has the ApiVersions response for each pair of a client's name and its client id.
     """
-    for (name, _), offered in offers.items():
+    for (name, client_id), offered in offers.items():
         for key, highest in CLIENTS[name].versions.items():
+            if client_id not in _ids_that_send(CLIENTS[name], key):
+                continue
             is_usable = any(offered.supports(key, version) for version in range(highest + 1))
             others_get_the_same = all(other.get(key) == offered.get(key) for other in offers.values())
             if not (is_usable or others_get_the_same):

@@ -19,6 +19,7 @@ from pykraft.lab.configs import properties_text
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode as E
+from pykraft.protocol.frame import decode_request
 from tests.conformance.endpoint.proxy import Fault, change, proxied
 from tests.conformance.endpoint.real_clients import patient_cluster, uses
 from tests.conformance.endpoint.runs import SHORT, run, stopped_clients
@@ -193,6 +194,29 @@ def test_a_client_that_is_offered_no_usable_version_of_an_api_is_reported_as_sto
     code, report = run_with(Fault(after=after), *SHORT, "--case", "E-NET-00001", "--case", "E-REC")
     assert (code, stopped_clients(report, "store records")) == (1, stopped)
     assert [ability.works for ability in report.abilities if ability.name == "store records"] == [not stopped]
+
+
+@pytest.mark.parametrize(
+    ("client_id", "key", "lost_ability"),
+    [
+        ("producer-1", K.PRODUCE, "store records"),
+        ("producer-1", K.FETCH, None),
+        ("consumer-pykraft-1", K.FETCH, "serve records"),
+        ("consumer-pykraft-1", K.INIT_PRODUCER_ID, None),
+    ],
+)
+def test_an_api_that_is_hidden_from_one_client_id_stops_the_client_only_if_it_uses_the_api_under_that_id(
+    run_with, monkeypatch, client_id, key, lost_ability
+):
+    def after(call):
+        if call.key == K.API_VERSIONS and decode_request(call.frame).header.client_id == client_id:
+            call.response.api_keys = [api for api in call.response.api_keys if api.api_key != key]
+
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    code, report = run_with(Fault(after=after), *SHORT, "--case", "E-NET-00001")
+    stops = {name: stopped_clients(report, name) for name in ("store records", "serve records")}
+    assert code == 1
+    assert stops == {name: {"Java's client"} if name == lost_ability else set() for name in stops}
 
 
 def test_librdkafkas_mock_broker_is_reported_as_storing_records_but_unusable_by_the_java_client(
