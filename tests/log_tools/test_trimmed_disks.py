@@ -1,10 +1,14 @@
 """The diagnosis of a replaced disk in a trimmed log that lacks the broker's earlier registration."""
 
+import json
+
 import pytest
 
 from pykraft import open_log
-from pykraft.image.model import DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED
+from pykraft.image.model import DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, ZkMigrationState
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.register_broker_record import BrokerEndpoint, BrokerFeature
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.log_tools.logs import Log, broker, change, config, register, topic
 
 OLD, NEW, SPARE, PEER = (letter * 16 for letter in (b"o", b"n", b"s", b"p"))
@@ -25,11 +29,11 @@ class Incident:
     def fail(self, *names):
         self.log.add(*(change(name, 0, leader=-1) for name in names), broker(1, self._epoch, fenced=1))
 
-    def register(self, *directories):
+    def register(self, *directories, **more_fields):
         self._epoch += 1
         incarnation = bytes([self._epoch]) * 16
         fields = {"epoch": self._epoch, "incarnation_id": incarnation, "log_dirs": [*directories]}
-        return self.log.add(register(1, fenced=True, **fields))
+        return self.log.add(register(1, fenced=True, **fields, **more_fields))
 
     def assign(self, name, directory):
         self.log.add(change(name, 0, directories=[directory, PEER]))
@@ -185,7 +189,8 @@ def test_the_advice_for_a_failed_directory_warns_against_replacing_the_disk_of_a
     incident.create("orders", OLD)
     incident.log.add(broker(1, 1, log_dirs=[SPARE]), change("orders", 0, leader=-1))
     (found,) = (each for each in open_log(incident.log.path).diagnose() if each.kind == "failed-directory")
-    assert "offline" in found.repair
+    assert found.repair.startswith("Do not restart broker 1 before")
+    assert "Before you replace the disk" in found.repair
 
 
 @pytest.mark.parametrize("first_kept", ["registration", "assignment", "none"])
@@ -253,3 +258,87 @@ def test_the_advice_for_brokers_that_were_fenced_together_warns_of_the_one_that_
     (together,) = repairs
     assert together.startswith("Do not let broker 1 run")
     assert together.endswith("If the brokers are down, start them.")
+
+
+def listener(host, name="PLAINTEXT"):
+    return {"end_points": [BrokerEndpoint(name=name, host=host, port=9092)]}
+
+
+def supports_up_to(level):
+    return {"features": [BrokerFeature("metadata.version", 1, level)]}
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "own", "peers", "migration"),
+    [
+        ("shared-address", listener("a"), listener("a"), None),
+        ("listener-mismatch", listener("a", "OTHER"), listener("b"), None),
+        ("loopback-address", listener("localhost"), listener("b"), None),
+        ("missing-rack", listener("a"), listener("b") | {"rack": "east"}, None),
+        ("mixed-releases", supports_up_to(21), supports_up_to(25), None),
+        ("unfinished-migration", {"is_migrating_zk_broker": True}, {}, ZkMigrationState.MIGRATION),
+        ("zookeeper-mode-broker", {"is_migrating_zk_broker": True}, {}, ZkMigrationState.POST_MIGRATION),
+    ],
+)
+def test_advice_that_needs_a_restart_warns_of_a_broker_that_is_empty(tmp_path, kind, own, peers, migration, is_empty):
+    incident = Incident(tmp_path)
+    incident.log.add(register(2, epoch=1, **peers), *([ZkMigrationStateRecord(migration)] if migration else []))
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    incident.register(NEW if is_empty else OLD, **own)
+    incident.unfence(*([] if is_empty else ["orders"]))
+    findings = open_log(incident.log.path).diagnose(risks=True)
+    (found,) = (each for each in findings if each.kind == kind and each.broker != 2)
+    assert found.repair.startswith("Do not restart broker 1 before") == is_empty
+
+
+def test_the_advice_to_start_all_replicas_warns_of_the_one_that_is_empty(tmp_path):
+    incident = Incident(tmp_path)
+    incident.create("orders", OLD)
+    incident.create("other", OLD)
+    incident.log.add(change("other", 0, leader=-1, isr=[]))
+    incident.log.roll()
+    incident.fail("orders")
+    incident.register(NEW)
+    findings = open_log(incident.trimmed()).diagnose(topic="other")
+    (found,) = (each for each in findings if each.kind == "offline-partition")
+    assert found.repair.startswith("Do not let broker 1 run")
+    assert "Start all replicas." in found.repair
+
+
+@pytest.mark.parametrize("has_other_candidate", [False, True])
+def test_no_unclean_election_is_advised_that_an_empty_broker_can_win(tmp_path, has_other_candidate):
+    incident = empty_broker_with_a_second_topic(tmp_path)
+    incident.log.add(register(3), *topic("third", [3, 1, 2]))
+    incident.log.add(change("third", 0, leader=-1, isr=[3]), broker(3, fenced=1))
+    if not has_other_candidate:
+        incident.log.add(broker(2, fenced=1), after_s=60)
+    (found,) = (each for each in open_log(incident.log.path).diagnose() if each.topic == "third")
+    if has_other_candidate:
+        assert "stop broker 1 first; then `kafka-leader-election --election-type unclean` elects 2 and" in found.repair
+    else:
+        assert found.repair == "Start broker 3."
+
+
+def test_the_advice_for_a_follower_that_a_shared_address_cuts_off_warns_of_a_broker_that_is_empty(tmp_path):
+    incident = Incident(tmp_path)
+    incident.log.add(register(2, epoch=1, **listener("a")))
+    incident.create("orders", OLD)
+    incident.fail("orders")
+    incident.register(NEW, **listener("a"))
+    incident.unfence()
+    incident.log.add(*topic("other", [2, 1]), change("other", 0, isr=[2]))
+    assert repair(incident.log.path, "under-replicated").startswith("Do not restart broker 1 before")
+
+
+@pytest.mark.parametrize("voter", [1, 3000])
+def test_the_advice_to_start_controllers_warns_of_one_that_is_also_an_empty_broker(tmp_path, voter):
+    incident = empty_broker_with_a_second_topic(tmp_path)
+    incident.log.elect(voter, voters=(voter,))
+    incident.log.add(config(2, "other", "retention.ms", "5"), after_s=3600)
+    state = {"clusterId": "", "leaderId": -1, "leaderEpoch": 40, "votedId": -1, "appliedOffset": 0, "data_version": 0}
+    (incident.log.path / "quorum-state").write_text(json.dumps(state | {"currentVoters": [{"voterId": voter}]}))
+    repairs = {each.kind: each.repair for each in open_log(incident.log.path).diagnose(risks=True)}
+    for kind in ("no-quorum-leader", "unregistered-voter"):
+        assert repairs[kind].startswith("Do not let broker 1 run") == (voter == 1)

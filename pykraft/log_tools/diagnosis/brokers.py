@@ -11,7 +11,6 @@ from pykraft.image.model import DIRECTORY_LOST, BrokerRegistration, ZkMigrationS
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.broker_health import FLAP_GAP_MS, REPEATS_MIN, TOGETHER_MS, Event, Stop
 from pykraft.log_tools.diagnosis.health import Moment
-from pykraft.log_tools.diagnosis.partitions import CHECK_DISKS_FIRST, brokers_that_may_be_empty
 from pykraft.log_tools.diagnosis.problems import Explanation, Problem, Repeats, Subject, repeated
 from pykraft.log_tools.formatting import brokers_text
 from pykraft.protocol.uuids import Uuid, uuid_to_text
@@ -35,16 +34,12 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
     states = (each.state for each in moment.health.partitions.unhealthy(moment.image))
     out_of_sync = {key for state in states for key in state.replicas if key not in state.isr}
     together = _fenced_together(moment)
-    may_be_empty = brokers_that_may_be_empty(moment)
-    yield from _common_causes(moment, together, may_be_empty)
+    yield from _common_causes(moment, together)
     for broker in moment.registrations():
         if broker.is_migrating_zk_broker and moment.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
-            yield _with_warning(_left_in_zookeeper_mode(broker), may_be_empty & {broker.id}).of(
-                Subject(moment.undated, broker=broker.id)
-            )
+            yield _left_in_zookeeper_mode(broker).of(Subject(moment.undated, broker=broker.id))
         elif broker.fenced and broker.id not in together:
             explanation = Explanation("fenced-broker", "{has} been fenced since {when}", *_why_fenced(moment, broker))
-            explanation = _with_warning(explanation, may_be_empty & {broker.id})
             since = health[broker.id].since
             if health[broker.id].stop is Stop.UNKNOWN:  # Kafka 4.0 fences a fenced broker again.
                 since = since._replace(time_ms=0)
@@ -56,14 +51,6 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
                 continue  # The broker still lags, which the findings about its partitions report.
             if repeats is not None and (past := _past(moment, broker, event, repeats)) is not None:
                 yield past.of(Subject(repeats.first, broker=broker.id))
-
-
-def _with_warning(explanation: Explanation, may_be_empty: frozenset[int]) -> Explanation:
-    """Put a warning before the advice to start brokers, if some of them `may_be_empty`."""
-    if not may_be_empty:
-        return explanation
-    warning = CHECK_DISKS_FIRST.format(who=brokers_text(sorted(may_be_empty)))
-    return explanation._replace(repair=f"{warning} {explanation.repair}")
 
 
 def _left_in_zookeeper_mode(broker: BrokerRegistration) -> Explanation:
@@ -98,15 +85,13 @@ def _fenced_together(moment: Moment) -> frozenset[int]:
     )
 
 
-def _common_causes(moment: Moment, together: frozenset[int], may_be_empty: frozenset[int]) -> Iterator[Problem]:
+def _common_causes(moment: Moment, together: frozenset[int]) -> Iterator[Problem]:
     """Yield one problem for each cause that several brokers suffer from."""
     tracker, at_once = moment.health.brokers, f"all running brokers lost their sessions within {TOGETHER_MS // 1000} s"
     if together:
         repair = f"{_CHECK_CONTROLLER} If the brokers are down, start them."
         explanation = Explanation("fenced-broker", "{has} been fenced since {when}", at_once, repair)
-        yield _with_warning(explanation, together & may_be_empty).of(
-            *(Subject(tracker.health[key].since, broker=key) for key in together)
-        )
+        yield explanation.of(*(Subject(tracker.health[key].since, broker=key) for key in together))
     if marks := tracker.mass_fencings:
         kind, recent, every = "past-mass-fencing", None, Repeats(marks[0], marks[-1], len(marks))
         for mark in marks:

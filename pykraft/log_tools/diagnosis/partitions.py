@@ -22,7 +22,10 @@ _UNCLEAN_ELECTION: Final = "`kafka-leader-election --election-type unclean`"
 _AFTER_A_LOSS: Final = "Check consumers for offset resets, and produce the lost messages again."
 _EMPTIED: Final = (
     "back with new log directories",
-    "Restore the old disks of {who}: if it is elected as it is, all replicas delete their messages.",
+    (
+        "Restore the old disks of {who} before the next start or restart: if an empty replica is elected, all"
+        " replicas delete their messages."
+    ),
 )
 _CANNOT_LEAD: Final = (
     "running, but has not been elected",
@@ -40,6 +43,11 @@ CHECK_DISKS_FIRST: Final = (
     " returns empty, all replicas delete their messages."
 )
 """Precedes any other advice to start one of the `brokers_that_may_be_empty`."""
+CHECK_DISKS_BEFORE_A_RESTART: Final = (
+    "Do not restart {who} before you know that the disks there still have the messages of the offline partitions: if"
+    " a last in-sync replica returns empty, all replicas delete their messages."
+)
+"""Precedes any other advice that needs a restart of one of the `brokers_that_may_be_empty`."""
 _LACKS_DIRECTORY: Final = "without the replica's log directory, which has failed or was removed"
 _LAST_LACKS_DIRECTORY: Final = (
     _LACKS_DIRECTORY,
@@ -58,8 +66,8 @@ class _Replica(NamedTuple):
     """An out-of-sync replica, with the text fragments that describe it.
 
     `state` completes "broker N is ...". `repair` is a template with `{who}` for the broker. In a summary, `in_general`
-    replaces a `state` that names another broker. `may_be_empty` marks a last in-sync replica that can have lost its
-    messages.
+    replaces a `state` that names another broker. `may_be_empty` marks a replica whose broker can have lost the messages
+    of an offline partition.
     """
 
     broker: int
@@ -195,10 +203,11 @@ class _Builder:
         for key in sorted({*state.replicas} - {each.broker for each in blocked}):
             obstacle = self._obstacle(key, state)
             is_back = key in brokers and brokers[key].since > since
-            others.append(_Replica(key, *(obstacle or (f"{'back' if is_back else 'running'} but not in sync", ""))))
-            running += [] if obstacle else [key]
+            reason, repair = obstacle or (f"{'back' if is_back else 'running'} but not in sync", "")
+            others.append(_Replica(key, reason, repair, may_be_empty=key in self.may_be_empty))
+            running += [] if obstacle else [others[-1]]
         added = self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
-        self._add_to_family(added, _many_offline, blocked, bool(running))
+        self._add_to_family(added, _many_offline, blocked, any(not each.may_be_empty for each in running))
 
     def _last_replicas(self, health: PartitionHealth) -> _Replicas:
         """Describe the last in-sync replicas of an offline partition."""
@@ -266,7 +275,10 @@ class _Builder:
         leader, image = health.state.leader, self._image
         if (shared := self._shared.get(leader)) is not None:
             cause = f"cut off from its leader, since {brokers_text(shared.brokers)} share the address {shared.address}"
-            return cause, "Give each broker its own address in advertised.listeners.", ""
+            repair = "Give each broker its own address in advertised.listeners."
+            if may_be_empty := sorted(self.may_be_empty.intersection(shared.brokers)):
+                repair = f"{CHECK_DISKS_BEFORE_A_RESTART.format(who=brokers_text(may_be_empty))} {repair}"
+            return cause, repair, ""
         for side, broker in enumerate((leader, key)):
             rates = (
                 image.configs.get(ConfigResource(ResourceType.BROKER, each), {}).get(THROTTLE_RATES[side])
@@ -301,7 +313,7 @@ def _repairs(replicas: _Replicas) -> str:
     return " ".join(repair.format(who=brokers_text(ids)) for repair, ids in reversed(_grouped(replicas, "repair")))
 
 
-def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Explanation:
+def _offline(last: _Replicas, others: _Replicas, running: _Replicas) -> Explanation:
     causes, repair = ["no replica is known to be in sync"], "Start all replicas."
     if last:
         role = "was the last in-sync replica" if len(last) == 1 else "were the last in-sync replicas"
@@ -310,16 +322,18 @@ def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Ex
             [f"{brokers_text([each.broker for each in last])} {role} and {_are(last)} {states}"],
             _repairs(last),
         )
+    elif may_be_empty := [each.broker for each in others if each.may_be_empty]:
+        repair = f"{CHECK_DISKS_FIRST.format(who=brokers_text(may_be_empty))} {repair}"
     if others:
         causes.append(_states(others, listed))
-    if running:
-        repair += _last_resort(last, " or ".join(map(str, running)))
+    if winners := [str(each.broker) for each in running if not each.may_be_empty]:
+        repair += _last_resort(last + running, " or ".join(winners))
     return Explanation("offline-partition", "{has} been offline since {when}", "; ".join(causes), repair)
 
 
-def _last_resort(last: _Replicas, winner: str) -> str:
-    """Advise an unclean election. Kafka prefers the `last` in-sync replicas even then, so an empty one must not run."""
-    rivals = sorted({each.broker for each in last if each.may_be_empty})
+def _last_resort(candidates: _Replicas, winner: str) -> str:
+    """Advise an unclean election. An empty candidate must not run: Kafka even prefers a last in-sync replica."""
+    rivals = sorted({each.broker for each in candidates if each.may_be_empty})
     condition = "If that is impossible,"
     if rivals:
         condition = f"If no in-sync replica can return with the messages, stop {brokers_text(rivals)} first; then"

@@ -10,6 +10,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER
 from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.diagnosis.brokers import broker_problems
+from pykraft.log_tools.diagnosis.disk_warnings import with_disk_warnings
 from pykraft.log_tools.diagnosis.health import HealthTracker, Moment
 from pykraft.log_tools.diagnosis.partitions import assumption, partition_problems
 from pykraft.log_tools.diagnosis.problems import KINDS, PROBLEM, Explanation, Finding, Problem
@@ -203,7 +204,9 @@ def diagnosis_of(
     moment = Moment(health, image, now_ms, topics, brokers)
     problems = [*partition_problems(moment), *broker_problems(moment), *broker_risks(moment), *topic_risks(moment)]
     problems += [each for each in quorum_problems(moment, view) if is_chosen is None or each.kind.level == PROBLEM]
-    problems += cluster_risks(moment, known_voters(moment, view)) if is_chosen is None else ()
+    voters = known_voters(moment, view)
+    problems += cluster_risks(moment, voters) if is_chosen is None else ()
+    problems = with_disk_warnings(problems, moment, voters)
     settings = (health.partitions.min_isr.configured(name, NO_LEADER, image) for name in topics)
     beside = [
         name for name, each in (("quorum-state", view.state), ("DescribeQuorum", view.described)) if each is not None
