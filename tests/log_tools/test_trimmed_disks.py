@@ -5,6 +5,7 @@ import json
 import pytest
 
 from pykraft import open_log
+from pykraft.cli.main import main
 from pykraft.image.model import DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, ZkMigrationState
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, BrokerFeature
@@ -308,7 +309,7 @@ def test_the_advice_to_start_all_replicas_warns_of_the_one_that_is_empty(tmp_pat
 
 
 @pytest.mark.parametrize("has_other_candidate", [False, True])
-def test_no_unclean_election_is_advised_that_an_empty_broker_can_win(tmp_path, has_other_candidate):
+def test_the_advice_for_an_unclean_election_names_an_empty_broker_that_can_win_it(tmp_path, has_other_candidate):
     incident = empty_broker_with_a_second_topic(tmp_path)
     incident.log.add(register(3), *topic("third", [3, 1, 2]))
     incident.log.add(change("third", 0, leader=-1, isr=[3]), broker(3, fenced=1))
@@ -318,7 +319,19 @@ def test_no_unclean_election_is_advised_that_an_empty_broker_can_win(tmp_path, h
     if has_other_candidate:
         assert "stop broker 1 first; then `kafka-leader-election --election-type unclean` elects 2 and" in found.repair
     else:
-        assert found.repair == "Start broker 3."
+        assert found.repair.endswith("elects 1 and can lose messages, or all of them if that broker is empty.")
+
+
+def test_the_summary_of_many_offline_partitions_says_to_stop_an_empty_broker_before_an_unclean_election(
+    tmp_path, capsys
+):
+    incident = empty_broker_with_a_second_topic(tmp_path)
+    for key in range(3, 7):
+        incident.log.add(register(key), *topic(f"t{key}", [key, 1, 2]))
+        incident.log.add(change(f"t{key}", 0, leader=-1, isr=[key]), broker(key, fenced=1), after_s=60)
+    main(["log", "diagnose", str(incident.log.path)])
+    printed = " ".join(capsys.readouterr().out.split())
+    assert "Start brokers 3, 4, 5 and 6. If no in-sync replica can return with the messages, stop broker 1" in printed
 
 
 def test_the_advice_for_a_follower_that_a_shared_address_cuts_off_warns_of_a_broker_that_is_empty(tmp_path):

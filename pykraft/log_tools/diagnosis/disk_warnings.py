@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from pykraft.image.model import ZkMigrationState
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.partitions import (
     CHECK_DISKS_BEFORE_A_RESTART,
@@ -22,6 +23,8 @@ _WARNINGS: Final = {
     "no-quorum-leader": CHECK_DISKS_FIRST,
     "lost-voter": CHECK_DISKS_FIRST,
     "unregistered-voter": CHECK_DISKS_FIRST,
+    "voter-without-migration": CHECK_DISKS_FIRST,
+    "unfinalized-upgrade": CHECK_DISKS_FIRST,
     "fenced-broker": CHECK_DISKS_FIRST,
     "leftover-broker": CHECK_DISKS_FIRST,
     "failed-directory": CHECK_DISKS_BEFORE_A_RESTART,
@@ -49,7 +52,9 @@ def _started_nodes(problem: Problem, moment: Moment, voters: set[int]) -> set[in
     match problem.explanation.kind:
         case "no-quorum-leader":
             return voters
-        case "unfinished-migration":
+        case "unfinalized-upgrade":
+            return voters - moment.image.controllers.keys()
+        case "unfinished-migration" if moment.image.zk_migration_state is ZkMigrationState.MIGRATION:
             return {key for key, broker in brokers.items() if broker.is_migrating_zk_broker}
         case "listener-mismatch":  # The user can choose to change the other brokers.
             return {*brokers}

@@ -205,9 +205,12 @@ class _Builder:
             is_back = key in brokers and brokers[key].since > since
             reason, repair = obstacle or (f"{'back' if is_back else 'running'} but not in sync", "")
             others.append(_Replica(key, reason, repair, may_be_empty=key in self.may_be_empty))
-            running += [] if obstacle else [others[-1]]
-        added = self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
-        self._add_to_family(added, _many_offline, blocked, any(not each.may_be_empty for each in running))
+            running += [] if obstacle else [key]
+        winners = tuple(key for key in running if key not in self.may_be_empty)
+        suspects = tuple(key for key in running if key in self.may_be_empty)
+        subject = Subject(since, health.topic, health.number)
+        added = self.add(subject, _offline, blocked, tuple(others), winners, suspects)
+        self._add_to_family(added, _many_offline, blocked, bool(winners), suspects)
 
     def _last_replicas(self, health: PartitionHealth) -> _Replicas:
         """Describe the last in-sync replicas of an offline partition."""
@@ -313,7 +316,7 @@ def _repairs(replicas: _Replicas) -> str:
     return " ".join(repair.format(who=brokers_text(ids)) for repair, ids in reversed(_grouped(replicas, "repair")))
 
 
-def _offline(last: _Replicas, others: _Replicas, running: _Replicas) -> Explanation:
+def _offline(last: _Replicas, others: _Replicas, winners: tuple[int, ...], suspects: tuple[int, ...]) -> Explanation:
     causes, repair = ["no replica is known to be in sync"], "Start all replicas."
     if last:
         role = "was the last in-sync replica" if len(last) == 1 else "were the last in-sync replicas"
@@ -326,24 +329,33 @@ def _offline(last: _Replicas, others: _Replicas, running: _Replicas) -> Explanat
         repair = f"{CHECK_DISKS_FIRST.format(who=brokers_text(may_be_empty))} {repair}"
     if others:
         causes.append(_states(others, listed))
-    if winners := [str(each.broker) for each in running if not each.may_be_empty]:
-        repair += _last_resort(last + running, " or ".join(winners))
+    repair += _last_resort(last, " or ".join(map(str, winners)), suspects)
     return Explanation("offline-partition", "{has} been offline since {when}", "; ".join(causes), repair)
 
 
-def _last_resort(candidates: _Replicas, winner: str) -> str:
-    """Advise an unclean election. An empty candidate must not run: Kafka even prefers a last in-sync replica."""
-    rivals = sorted({each.broker for each in candidates if each.may_be_empty})
+def _last_resort(last: _Replicas, winner: str, suspects: tuple[int, ...]) -> str:
+    """Advise an unclean election, or return no text if no replica runs.
+
+    `winner` names the running replicas whose brokers are not suspected of being empty, and `suspects` are the other
+    running ones. Kafka prefers the `last` in-sync replicas even in such an election, so an empty one must not run.
+    """
+    if not winner and not suspects:
+        return ""
+    rivals, loss = {each.broker for each in last if each.may_be_empty}, "can lose messages"
+    if winner:
+        rivals.update(suspects)
+    else:
+        winner, loss = " or ".join(map(str, suspects)), "can lose messages, or all of them if that broker is empty"
     condition = "If that is impossible,"
     if rivals:
-        condition = f"If no in-sync replica can return with the messages, stop {brokers_text(rivals)} first; then"
-    return f" {condition} {_UNCLEAN_ELECTION} elects {winner} and can lose messages."
+        condition = (
+            f"If no in-sync replica can return with the messages, stop {brokers_text(sorted(rivals))} first; then"
+        )
+    return f" {condition} {_UNCLEAN_ELECTION} elects {winner} and {loss}."
 
 
-def _many_offline(last: _Replicas, has_running_replica: bool) -> Explanation:
-    repair = _repairs(last)
-    if has_running_replica:
-        repair += _last_resort(last, "a replica that runs")
+def _many_offline(last: _Replicas, has_winner: bool, suspects: tuple[int, ...]) -> Explanation:
+    repair = _repairs(last) + _last_resort(last, "a replica that runs" if has_winner else "", suspects)
     cause = f"their last in-sync replicas cannot lead: {_states(last)}"
     return Explanation("offline-partition", "{has} been offline since {when}", cause, repair)
 
