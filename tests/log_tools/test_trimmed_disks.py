@@ -319,7 +319,8 @@ def test_the_advice_for_an_unclean_election_names_an_empty_broker_that_can_win_i
     if has_other_candidate:
         assert "stop broker 1 first; then `kafka-leader-election --election-type unclean` elects 2 and" in found.repair
     else:
-        assert found.repair.endswith("elects 1 and can lose messages, or all of them if that broker is empty.")
+        assert "elects 1 and can lose messages, or all of them if that broker is empty." in found.repair
+        assert "stop it before the election, and start another replica" in found.repair
 
 
 def test_the_summary_of_many_offline_partitions_says_to_stop_an_empty_broker_before_an_unclean_election(

@@ -19,6 +19,10 @@ from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, d
 from pykraft.log_tools.partial_image import UNKNOWN
 
 _UNCLEAN_ELECTION: Final = "`kafka-leader-election --election-type unclean`"
+_LOSS_IF_EMPTY: Final = (
+    "can lose messages, or all of them if that broker is empty. In that case, stop it before the election, and start"
+    " another replica if there is one"
+)
 _AFTER_A_LOSS: Final = "Check consumers for offset resets, and produce the lost messages again."
 _EMPTIED: Final = (
     "back with new log directories",
@@ -345,7 +349,7 @@ def _last_resort(last: _Replicas, winner: str, suspects: tuple[int, ...]) -> str
     if winner:
         rivals.update(suspects)
     else:
-        winner, loss = " or ".join(map(str, suspects)), "can lose messages, or all of them if that broker is empty"
+        winner, loss = " or ".join(map(str, suspects)), _LOSS_IF_EMPTY
     condition = "If that is impossible,"
     if rivals:
         condition = (
