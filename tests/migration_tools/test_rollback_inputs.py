@@ -19,7 +19,7 @@ from tests.client.live_readers import set_quota, until
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.parametrize("epoch_step", [0, 3000], ids=["today", "with a large step, as in 0.3.0"])
+@pytest.mark.parametrize("epoch_step", [0, 3000], ids=["with the usual step", "with a large step"])
 def test_a_rollback_needs_many_znode_writes_only_if_log_recovery_greatly_raised_partition_epochs(
     epoch_step, tmp_path, monkeypatch, caplog
 ):

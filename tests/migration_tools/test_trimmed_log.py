@@ -140,10 +140,8 @@ def test_a_broker_left_down_with_its_kraft_file_starts_in_migration_mode_first(m
     assert modes == ["1 migration", "1 KRaft", "2 migration", "2 KRaft"]
 
 
-@pytest.mark.parametrize("revision", [pytest.param(agents.REVISION, marks=pytest.mark.nightly), 1])
-def test_agents_make_the_further_restart_and_old_ones_are_named(m, monkeypatch, revision):
+def test_agents_make_the_further_restart(m, monkeypatch):
     nodes, lines, shown = m._stages.nodes, [], []
-    monkeypatch.setattr(agents, "REVISION", revision)
     poll_quickly(monkeypatch)
 
     def new_cluster():
@@ -160,7 +158,6 @@ def test_agents_make_the_further_restart_and_old_ones_are_named(m, monkeypatch, 
             )
 
     assert (trio.run(run).reached, nodes.restarts) == (True, {1: 2, 2: 2}), lines
-    assert ("upgrade pykraft" in str(lines)) is (revision == 1)
     numbers = [int(number) for number in re.findall(r"step (\d+) of", str(shown))]
     assert numbers == sorted(numbers) != []
 

@@ -114,7 +114,6 @@ async def _run(options: argparse.Namespace) -> int:
             print(text)
         return CHECK_FAILED if found.waiting_for else DONE
     try:
-        # A signal must not close the ZooKeeper session, through which an interrupted run may withdraw its goal.
         async with cluster.opened(), interruptible(cluster.nodes.values()):
             result = await migrate(
                 cluster,
@@ -159,7 +158,7 @@ def _last_line(options: argparse.Namespace, cluster: PlannedCluster) -> str:
         summary += f". {cluster.about_controller()}"
     elif state is not None and state.has_no_controller:
         summary += ", and the cluster may have no controller"
-    if isinstance(cluster, AgentsCluster) and not cluster.is_goal_withdrawn:
+    if isinstance(cluster, AgentsCluster):
         summary += "; the agents keep their goal"
     return f"stopped: {summary}. Continue with: {shlex.join(['pykraft', 'migration', *arguments])}"
 

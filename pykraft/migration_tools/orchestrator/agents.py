@@ -7,14 +7,13 @@ that holds the lock is the orchestrator.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from types import MappingProxyType
 from typing import Final
 
 import trio
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.wording import some
@@ -30,8 +29,7 @@ from pykraft.migration_tools.orchestrator.managed_node import ChangeError, Comma
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
 from pykraft.migration_tools.orchestrator.runner import Outcome, Reporter, Runner, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
-from pykraft.migration_tools.orchestrator.steps import GOALS, Action, Phase, Step, file_problems_ahead
-from pykraft.migration_tools.orchestrator.waits import Reason, Wait
+from pykraft.migration_tools.orchestrator.steps import GOALS, Step
 from pykraft.migration_tools.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
 from pykraft.migration_tools.setting_readers import SECRET
 from pykraft.migration_tools.tasks import background_tasks
@@ -119,6 +117,13 @@ class Agent:
         return None
 
 
+def upgrade_demand(reports: Mapping[int, AgentReport]) -> str | None:
+    """Return a message that names the outdated agents, if there are any. They could give a node a wrong file."""
+    if outdated := [node_id for node_id, report in reports.items() if report.revision < REVISION]:
+        return f"the agent of node {some(outdated)} is too old: upgrade pykraft there, and restart the agent"
+    return None
+
+
 class AgentsCluster(PlannedCluster):
     """A cluster whose nodes are managed by pykraft agents on their hosts, which report through ZooKeeper.
 
@@ -128,31 +133,14 @@ class AgentsCluster(PlannedCluster):
     own: ManagedNode | None = None
     step_failure = ""
     """The error of the last step that this process has tried as the orchestrator, or an empty string."""
-    is_goal_withdrawn = False
-    """Whether this process has withdrawn the goal of its latest run from the agents."""
     _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
-        """Read the cluster's state, with warnings about what an old agent would get wrong as the orchestrator."""
+        """Read the cluster's state, and forget this process's failed step if another process is the orchestrator."""
         state = await super().poll(forward=forward, acquire_lock=acquire_lock)
         if state.lock_owner is not None:
             self.step_failure = ""
-        warnings = []
-        if state.unchecked_brokers and (old := self._agents_before(znodes.DISCARDS_LOGS_SINCE)):
-            warnings.append(
-                f"the agent of node {some(old)} is older than pykraft 0.13. If it leads the migration, it leaves out"
-                " the further restart in migration mode, which can lose messages or logins: upgrade pykraft there first"
-            )
-        misjudged = [id_ for id_, settings in self.settings.items() if settings.is_kraft_broker_with_flag]
-        if misjudged and (old := self._agents_before(znodes.CHECKS_FILES_SINCE)):
-            warnings.append(
-                f"the agent of node {some(old)} is older than pykraft 0.15. If it leads the migration, it misjudges the"
-                f" mode of broker {some(misjudged)}, and waits for ever: upgrade pykraft there"
-            )
-        return replace(state, warnings=[*state.warnings, *warnings])
-
-    def _agents_before(self, revision: int) -> list[int]:
-        return [node_id for node_id, report in self._last_reports.items() if report.revision < revision]
+        return state
 
     async def _poll_nodes(self) -> dict[int, bool]:
         reports = self._last_reports = await self.reports()
@@ -160,17 +148,22 @@ class AgentsCluster(PlannedCluster):
         return {node_id: report.runs for node_id, report in reports.items()}
 
     async def reports(self) -> dict[int, AgentReport]:
-        """Read the report of every agent. Raises NodeRequestError if a node has none."""
-        node_ids = [*self.plan.brokers.hosts, *self.plan.controllers.hosts]
-        found = await get_data_many(await self.connected(), [report_path(node_id) for node_id in node_ids])
-        reports = {
-            node_id: znodes.decode(report_path(node_id), result.data, AgentReport)
-            for node_id, result in zip(node_ids, found, strict=True)
-            if isinstance(result, DataResult)
-        }
-        if missing := [node_id for node_id in node_ids if node_id not in reports]:
+        """Read the report of every agent. Raises NodeRequestError if a node has no agent, or an outdated one."""
+        reports = await self.present_reports()
+        if demand := upgrade_demand(reports):
+            raise NodeRequestError(demand)
+        if missing := [node_id for node_id in self.nodes if node_id not in reports]:
             raise NodeRequestError(f"node {missing[0]} has no agent: start `pykraft migration agent` on its host")
         return reports
+
+    async def present_reports(self) -> dict[int, AgentReport]:
+        """Read the reports of the agents that run, by node id."""
+        found = await get_data_many(await self.connected(), [report_path(node_id) for node_id in self.nodes])
+        return {
+            node_id: znodes.decode(report_path(node_id), result.data, AgentReport)
+            for node_id, result in zip(self.nodes, found, strict=True)
+            if isinstance(result, DataResult)
+        }
 
     @property
     def controller(self) -> KafkaConfig:
@@ -202,38 +195,6 @@ class AgentsCluster(PlannedCluster):
             if report.step_failure
         ]
 
-    def file_problems(self, node: NodeState, mode: Mode) -> list[Reason]:
-        """Return the reasons against a node's file for `mode`, and ask for the upgrade of an agent that misreads it."""
-        problems = super().file_problems(node, mode)
-        with suppress(SettingsError):  # The run reports a file that cannot be rewritten.
-            is_old = node.node_id in self._agents_before(znodes.CHECKS_FILES_SINCE)
-            if is_old and self.files.needs_agent_of_revision_3(node.node_id, mode):
-                problems.append(Wait.OLD_AGENT(node=node))
-        return problems
-
-    async def has_old_agent(self) -> bool:
-        """Return whether all nodes have agents, of which one would not check the nodes' new files as their leader."""
-        with suppress(NodeRequestError):
-            return any(report.revision < znodes.CHECKS_FILES_SINCE for report in (await self.reports()).values())
-        return False
-
-    def problems_for_old_agents(self, state: ClusterState, phases: Sequence[Phase]) -> tuple[Reason, ...]:
-        """Return the problems of the nodes' later files, if an agent that would ignore them can become the leader."""
-        return file_problems_ahead(state, phases) if self._agents_before(znodes.CHECKS_FILES_SINCE) else ()
-
-    def too_old_for(self, step: Step) -> str | None:
-        """Return an error message if the target node's agent is too old to execute `step`, otherwise None."""
-        node = step.node
-        if step.action is not Action.CHANGE or node is None or self._last_reports[node.node_id].revision:
-            return None
-        if step.no_effect is not None:
-            return f"{step.no_effect}. Its agent is too old to repeat the change: upgrade pykraft there"
-        if step.discards_log:
-            return f"the agent of {node} is too old to restart it once more in migration mode: upgrade pykraft there"
-        if self.files.needs_new_agent(node.node_id, step.mode):
-            return f"the agent of {node} is too old to write the node's new file: upgrade pykraft there"
-        return None
-
 
 class AgentsExecutor(Executor):
     """Changes a node by writing a request to ZooKeeper, which the agent on that node's host reads and applies."""
@@ -248,11 +209,6 @@ class AgentsExecutor(Executor):
             self._cluster.step_failure = str(error)
             raise
         self._cluster.step_failure = ""
-
-    async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
-        if (reason := self._cluster.too_old_for(step)) is not None:
-            raise ChangeError(reason)
-        await super()._execute_change(port, step)
 
     async def _change(self, step: Step, node: NodeState) -> None:
         """Wait until the node's agent has applied the change.

@@ -11,8 +11,7 @@ from typing import Final
 import msgspec
 
 from pykraft.config.errors import ConfigError
-from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
-from pykraft.config.properties import Properties
+from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS, KafkaConfig
 from pykraft.config.providers import PROVIDERS, placeholders
 from pykraft.config.values import is_enabled
 from pykraft.controller.releases import Release
@@ -44,35 +43,8 @@ from pykraft.migration_tools.preflight_dynamic import check_restarts
 from pykraft.migration_tools.preflight_properties import check_properties
 from pykraft.migration_tools.protocol_versions import other_version, parse_version
 from pykraft.migration_tools.release_limits import check_releases, in_image
-from pykraft.migration_tools.setting_readers import (
-    ACL_AUTHORIZER,
-    AUTHORIZER,
-    CONTROL_PLANE_LISTENER,
-    IBP,
-    MIGRATION_FLAG,
-    ZOOKEEPER_CONNECT,
-    is_secret,
-    is_zookeeper_key,
-    plugin_keys,
-)
+from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, is_secret, is_zookeeper_key, plugin_keys
 
-_FIRST_AGENTS_KEYS: Final = frozenset(
-    {
-        VOTERS,
-        BOOTSTRAP_SERVERS,
-        CONTROLLER_LISTENERS,
-        PROTOCOL_MAP,
-        MIGRATION_FLAG,
-        ZOOKEEPER_CONNECT,
-        IBP,
-        AUTHORIZER,
-        CONTROL_PLANE_LISTENER,
-        "process.roles",
-        "node.id",
-        "broker.id",
-    }
-)
-"""The settings that the oldest version of the node agent (revision 0) is able to write."""
 _START_CHECKS: Final = {
     (Kind.BROKER, Mode.ZOOKEEPER): start_checks.BROKER_IN_ZOOKEEPER_MODE,
     (Kind.BROKER, Mode.MIGRATION): start_checks.BROKER_IN_MIGRATION_MODE,
@@ -118,35 +90,6 @@ class ClusterFiles:
             return {key: value for key, value in self._given(node_id).items() if not is_secret(key, value)}
         except ConfigError as error:
             raise SettingsError(f"{self._name(node_id)}: {error}") from error
-
-    def needs_new_agent(self, node_id: int, mode: Mode) -> bool:
-        """Return whether switching a node to `mode` needs config changes that an agent of revision 0 cannot make."""
-        node = self._nodes[node_id]
-        now, then, original = Properties(node.text), Properties(self.text_for(node_id, mode)), parse(node.original())
-        changed = {key for key in then if then[key] != now.get(key)} - _FIRST_AGENTS_KEYS
-        if node.kind is Kind.CONTROLLER:
-            return any(key not in original for key in changed) or then.get(AUTHORIZER) != now.get(AUTHORIZER)
-        has_blank = (
-            mode is Mode.KRAFT and original.known.get(AUTHORIZER) == ACL_AUTHORIZER != original.written[AUTHORIZER]
-        )
-        is_restored = all(map(is_zookeeper_key, changed))
-        return mode is not Mode.ZOOKEEPER and (not is_restored or has_blank or has_generated_id(original))
-
-    def needs_agent_of_revision_3(self, node_id: int, mode: Mode) -> bool:
-        """Return whether an earlier agent would misjudge a node's mode, or write other zookeeper.* settings for `mode`.
-
-        Such an agent takes every file with the migration flag for one of migration mode. It restores the backup's
-        settings only if the file does not mention that flag, and it never replaces an empty zookeeper.connect.
-        """
-        node = self._nodes[node_id]
-        if node.kind is Kind.CONTROLLER and mode is Mode.ZOOKEEPER:
-            return False  # A stopped controller reads no file, and ZooKeeper's takeover must not wait.
-        if node.is_kraft_broker_with_flag:
-            return True
-        now, backup = Properties(node.text), Properties(node.before or "")
-        written = [*Properties(node.original()).items(), *Properties(self.text_for(node_id, mode)).items()]
-        changed = {key for key, value in written if is_zookeeper_key(key) and value != now.get(key)} - {MIGRATION_FLAG}
-        return any(key in now or (key in backup and MIGRATION_FLAG in now) for key in changed)
 
     def start_blockers(self, node_id: int, mode: Mode, metadata_version: MetadataVersion | None) -> list[Finding]:
         """Return the blockers with which Kafka would not start a node with its file for `mode`.

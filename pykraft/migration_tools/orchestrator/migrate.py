@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -13,7 +12,7 @@ import trio
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.migration_tools.findings import Finding, blockers
-from pykraft.migration_tools.orchestrator.agents import POLL_INTERVAL_S, AgentsCluster
+from pykraft.migration_tools.orchestrator.agents import POLL_INTERVAL_S, AgentsCluster, upgrade_demand
 from pykraft.migration_tools.orchestrator.backlog import BacklogTrend
 from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
@@ -52,36 +51,14 @@ from pykraft.migration_tools.orchestrator.waits import Wait
 from pykraft.migration_tools.orchestrator.znodes import SharedState
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.port import ZooKeeperPort
 
 LOOK_INTERVAL_S: Final = 15.0
 """The interval at which the CLI polls the cluster while agents do the work, to show what they are waiting for."""
 REFUSED_BY_AGENTS: Final = (
     "the agents have refused the goal: check their output, and restart them if you have edited the plan"
 )
-_KEEP_RUNNING: Final = (
-    "an agent is older than pykraft 0.15, and would restart a node with a wrong file. Keep this command running: it"
-    " withdraws the agents' goal as soon as the cluster has a controller"
-)
-_WITHDRAWN: Final = (
-    "this command has withdrawn the agents' goal, because an agent that is older than pykraft 0.15 would restart a node"
-    " with a wrong file. The cluster may have no controller: resolve the problems above, and run the command again"
-)
-_NOT_WITHDRAWN: Final = (
-    "ERROR: ZooKeeper did not confirm the withdrawal of the agents' goal. Stop the agents: one that is older than"
-    " pykraft 0.15 would restart a node with a wrong file"
-)
-_WITHDRAWAL_TIMEOUT_S: Final = 10.0
 _ABOUT_TO_STEP: Final = "the agents are about to take the next step"
-
-
-@dataclass(slots=True)
-class _OldAgents:
-    """The problems with files that agents of pykraft 0.14 would ignore, as of the last successful poll.
-
-    Such agents get a goal despite these problems only if the cluster needs a controller first.
-    """
-
-    problems: Sequence[str] = ()
 
 
 def load_cluster(path: Path) -> PlannedCluster:
@@ -108,8 +85,7 @@ async def migrate(
 ) -> RunResult:
     """Bring an opened cluster to a `goal`, which is a key of GOALS. The other arguments are those of `Runner`.
 
-    If the nodes have agents, one approval covers all changes, and the agents continue after this function returns,
-    unless an agent of pykraft 0.14 would give a node a wrong file.
+    If the nodes have agents, one approval covers all changes, and the agents continue after this function returns.
     """
     phases = GOALS[goal]
     if not isinstance(cluster, AgentsCluster):
@@ -117,6 +93,11 @@ async def migrate(
             cluster, Executor(cluster), phases, reporter=reporter, approver=approver, scope=scope, timeout_s=timeout_s
         )
         return await runner.run()
+    if demand := upgrade_demand(await cluster.present_reports()):
+        reporter(f"{demand}. Then run this command again")
+        if goal == ROLLBACK_GOAL:
+            await _cancel_forward_goal(await cluster.connected(), reporter)
+        return RunResult(Outcome.REFUSED)
     if scope is not ApprovalScope.NEVER or goal == FINALIZED:
         reporter(text := str(await dry_run(cluster, phases)))
         if not await approver(ApprovalRequest(text, goal == FINALIZED)):
@@ -127,40 +108,22 @@ async def migrate(
     return RunResult(outcome)
 
 
+async def _cancel_forward_goal(port: ZooKeeperPort, reporter: Reporter) -> None:
+    """Keep the agents from migrating further after a refused rollback.
+
+    A rollback that is under way goes on, because the cluster may have no controller in the middle of it.
+    """
+    state = await read_state(port)
+    if state.goal not in ("", state.reached, ROLLBACK_GOAL):
+        await update_state(port, goal=ROLLBACK_GOAL, reached=ROLLBACK_GOAL, request=secrets.token_hex(8))
+        reporter(f"the agents no longer work towards {state.goal}")
+
+
 async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float) -> Outcome:
-    """Give the agents a goal and wait for them. However the wait ends, old agents keep no goal with a wrong file."""
-    port, phases, old = await cluster.connected(), GOALS[goal], _OldAgents()
-    progress.phase, cluster.is_goal_withdrawn = phases[0].name, False
-    try:
-        if await cluster.has_old_agent():
-            step = await _look(cluster, phases, progress, old)
-            if step.action is Action.REFUSE:
-                return await _withdraw(cluster, goal, step.reasons, progress)
-        await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
-        return await _await_goal(cluster, goal, progress, timeout_s, old)
-    finally:
-        if old.problems and not cluster.is_goal_withdrawn:
-            await _insist_on_withdrawal(cluster, goal, old.problems, progress)
-
-
-async def _insist_on_withdrawal(cluster: AgentsCluster, goal: str, problems: Sequence[str], progress: Progress) -> None:
-    """Try for a limited time to withdraw a goal, even after an interruption, and report an error if that fails."""
-    with trio.move_on_after(_WITHDRAWAL_TIMEOUT_S) as scope:
-        scope.shield = True
-        while not cluster.is_goal_withdrawn:
-            try:
-                await _withdraw(cluster, goal, [*problems, _WITHDRAWN], progress)
-            except ZooKeeperError:
-                await trio.sleep(POLL_INTERVAL_S)
-    if not cluster.is_goal_withdrawn:
-        progress.report("\n".join([*problems, _NOT_WITHDRAWN]))
-
-
-async def _await_goal(
-    cluster: AgentsCluster, goal: str, progress: Progress, timeout_s: float, old: _OldAgents
-) -> Outcome:
-    """Wait until the agents have reached their goal. Retrying a failed change is no progress."""
+    """Give the agents a goal, and wait until they have reached it. Retrying a failed change is no progress."""
     port, phases = await cluster.connected(), GOALS[goal]
+    progress.phase = phases[0].name
+    await update_state(port, goal=goal, reached="", request=secrets.token_hex(8))
     changed_s, since_s, looked_s = None, trio.current_time(), -math.inf
     errors: Sequence[str] = ()
     is_urgent = False
@@ -169,7 +132,6 @@ async def _await_goal(
     while trio.current_time() - since_s < timeout_s:
         state = await read_state(port)
         if state.reached == goal:
-            old.problems = ()
             polled = await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False)
             step = next_step(polled, phases)
             if step.action is Action.REFUSE or changes_left(polled, phases):  # The agents record a refusal as reached.
@@ -183,10 +145,8 @@ async def _await_goal(
             changed_s, since_s, failing = state.changed_s, trio.current_time(), None
             trend = BacklogTrend(timeout_s)
             progress.begin()
-        if is_news or is_urgent or old.problems or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
-            step, looked_s = await _look(cluster, phases, progress, old), trio.current_time()
-            if step.action is Action.REFUSE and await cluster.has_old_agent():
-                return await _withdraw(cluster, goal, step.reasons, progress)
+        if is_news or is_urgent or trio.current_time() - looked_s >= LOOK_INTERVAL_S:
+            step, looked_s = await _look(cluster, phases, progress), trio.current_time()
             step, is_urgent = trend.advised(step, looked_s), step.is_urgent
             if failing is None and state.node_id is not None and cluster.failures():
                 failing, since_s = (state.node_id, state.mode), looked_s
@@ -205,25 +165,12 @@ async def _await_goal(
         errors = ["this command sees no reason why the agents wait: check their output"]
     for error in errors:
         progress.report(f"ERROR: {error}")
-    afterwards = "" if old.problems else ". They keep trying"
-    progress.report(f"the agents made no progress for {timeout_s:g} s: resolve each ERROR above{afterwards}")
+    progress.report(f"the agents made no progress for {timeout_s:g} s: resolve each ERROR above. They keep trying")
     return Outcome.TIMED_OUT
 
 
-async def _withdraw(cluster: AgentsCluster, goal: str, reasons: Sequence[str], progress: Progress) -> Outcome:
-    """Record a goal as refused, as the leading agent would. That also ends the agents' work on any other goal."""
-    await update_state(await cluster.connected(), goal=goal, reached=goal, request=secrets.token_hex(8))
-    cluster.is_goal_withdrawn = True
-    progress.report("\n".join(reasons))
-    return Outcome.REFUSED
-
-
-async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress, old: _OldAgents) -> Step:
-    """Poll the cluster without the lock, update `progress`, and return the step that the agents should take next.
-
-    If an old agent could give a node a wrong file, the step is a refusal. The cluster first needs a controller, though.
-    The problems are kept in `old`, so that the caller polls again at once, and withdraws the goal at the end.
-    """
+async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress) -> Step:
+    """Poll the cluster without the lock, update `progress`, and return the step that the agents should take next."""
     try:
         state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
     except (NodeRequestError, SettingsError, ZooKeeperError) as error:
@@ -234,13 +181,7 @@ async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progr
     # A further restart stays among the changes that are left until its broker is back.
     progress.number = max(progress.number, progress.total - left + (step.node is not None))
     progress.phase = step.phase
-    problems = old.problems = cluster.problems_for_old_agents(state, phases)
-    if not problems:
-        return step
-    if state.has_no_controller or (state.is_claimed and state.is_last_change_a_stop):
-        progress.warn([*problems, _KEEP_RUNNING])
-        return step
-    return Step(Action.REFUSE, step.phase, reasons=problems)
+    return step
 
 
 async def _differences(cluster: AgentsCluster) -> list[Finding]:
@@ -256,8 +197,6 @@ def _reasons(cluster: AgentsCluster, shared: SharedState, step: Step, *, is_late
     if shared.node_id is not None:
         changing = f"the agent of node {shared.node_id} is changing it to {shared.mode.label} mode"
         return cluster.failures() or [*(step.reasons if is_late else ()), changing]
-    if is_late and (reason := cluster.too_old_for(step)) is not None:
-        return [reason]
     if step.no_effect is not None and step.node is not None:
         return [step.no_effect if is_late else awaited(step.node)]
     return (step.all_reasons if is_late else step.reasons) or cluster.step_failures() or [_ABOUT_TO_STEP]

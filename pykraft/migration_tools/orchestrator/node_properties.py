@@ -20,7 +20,6 @@ from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.listeners import DEFAULT_PROTOCOL_MAP, SecurityProtocol, parse_names, parse_protocol_map
 from pykraft.config.properties import Properties, properties_text
-from pykraft.config.values import is_enabled
 from pykraft.controller.secrets import HIDDEN
 from pykraft.errors import PykraftError
 from pykraft.migration_tools.logins import CONTROLLER_MECHANISM, KEY_STORE, TRUST_STORE, Connection
@@ -87,12 +86,6 @@ class NodeProperties(msgspec.Struct, frozen=True):
         if self.kind is Kind.CONTROLLER and self.before is None and not runs and not self.is_due:
             return Mode.ZOOKEEPER
         return mode_of(parse(self.text))
-
-    @property
-    def is_kraft_broker_with_flag(self) -> bool:
-        """Whether a broker's file of KRaft mode still has the migration flag set to true, which Kafka ignores."""
-        config = parse(self.text)
-        return _is_kraft_broker(config) and is_enabled(config.known.get(MIGRATION_FLAG, ""))
 
     def text_for(self, mode: Mode, given: Mapping[str, str], zookeeper: str) -> str:
         """Return the node's server.properties for `mode`; see `in_mode` for the arguments. Raises SettingsError."""

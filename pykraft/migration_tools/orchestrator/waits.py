@@ -124,11 +124,6 @@ class Wait(Enum):
         "correct {where}, and run again. If the node gets the setting from --override, add the id to `accept` at the"
         " top of the plan",
     )
-    OLD_AGENT = _Row(
-        "the agent of {node} is older than pykraft 0.15, and would misjudge the node's mode or write other zookeeper.*"
-        " settings",
-        "upgrade pykraft there, restart the agent, and run again",
-    )
     OLD_MODE = _Row(
         "{node} still runs in {mode} mode: its `restart` command has not given it the new file",
         "correct that command, and run again",

@@ -19,12 +19,7 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 FORMAT_VERSION: Final = 1
 REVISION: Final = 3
-"""The capability level that this release's agents report. Agents of revision 0 cannot repeat a restart."""
-DISCARDS_LOGS_SINCE: Final = 2
-"""As the orchestrator, an agent of an earlier revision does not let unchecked brokers discard their metadata logs."""
-CHECKS_FILES_SINCE: Final = 3
-"""An agent of an earlier revision misreads some files that operators have written. As the orchestrator, it also
-restarts a node without checking that Kafka accepts the new file."""
+"""The capability level that agents report. A migration waits while an agent reports a lower one."""
 ROOT: Final = "/pykraft-migration"
 LOCK: Final = f"{ROOT}/conductor"
 REPORTS: Final = f"{ROOT}/nodes"

@@ -45,15 +45,6 @@ class LaggingCluster:
     def worded(self, step):
         return step
 
-    async def has_old_agent(self):
-        return False
-
-    def problems_for_old_agents(self, state, phases):
-        return ()
-
-    def too_old_for(self, step):
-        return None
-
 
 @pytest.mark.parametrize("timeout_s", [100, 400])
 async def test_a_run_advises_either_a_leader_restart_or_a_longer_timeout(

@@ -173,8 +173,6 @@ def test_a_generated_broker_id_is_added_to_the_properties(line):
     migrating = parse(cluster.files.text_for(1002, Mode.MIGRATION))
     assert (migrating["broker.id"], migrating["broker.id.generation.enable"]) == ("1002", "false")
     assert parse(cluster.files.text_for(1002, Mode.KRAFT))["node.id"] == "1002"
-    assert cluster.files.needs_new_agent(1002, Mode.MIGRATION)
-    assert not by_hand("broker.id=1002\n").files.needs_new_agent(1002, Mode.KRAFT)
     cluster.nodes[1002] = cluster.nodes[1001]
     assert "wrong-file:nodes/broker-1002.properties" in cluster.blockers()
 

@@ -1,9 +1,5 @@
 """Runs and rollbacks of simulated nodes whose properties files an operator has edited."""
 
-import math
-import signal
-from argparse import Namespace
-from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -11,23 +7,16 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from pykraft.cli.migration import run as command
-from pykraft.client.quorum import NodeRequestError
-from pykraft.common.polling import async_poll
-from pykraft.migration_tools.orchestrator import agents
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.lock import read_state, update_state
 from pykraft.migration_tools.orchestrator.managed_node import ChangeError
 from pykraft.migration_tools.orchestrator.migrate import load_files, migrate
 from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.migration_tools.orchestrator.runner import approve_all, dry_run
 from pykraft.migration_tools.orchestrator.steps import GOALS
-from pykraft.migration_tools.orchestrator.znodes import report_path
 from pykraft.testing.migration.nodes import edit_config
 from pykraft.testing.zookeeper_access import connected
-from pykraft.zookeeper.errors import ZooKeeperError
 from tests.migration_tools.dual_write import DEADLINE_S
-from tests.migration_tools.orchestrator.running_agents import poll_quickly, with_agents
+from tests.migration_tools.orchestrator.running_agents import poll_quickly
 
 pytestmark = pytest.mark.integration
 
@@ -84,9 +73,6 @@ class Operator:
 
     def modes(self):
         return [self.nodes.mode(broker) for broker in (1, 2)]
-
-    async def have_agents_reported(self):
-        return all(report_path(each) in self.nodes.zookeeper.tree.nodes for each in (1, 2, CONTROLLER))
 
     def is_zookeeper_released(self):
         """Return whether KRaft has given up /controller. A broker may not have created it again yet."""
@@ -178,7 +164,7 @@ def test_zookeeper_takes_over_before_a_rollback_halts_at_the_broker_with_a_wrong
 
 @pytest.mark.parametrize("suffix", ["", ".restart-due"], ids=["its restart has ended", "its restart has failed"])
 def test_a_rollback_names_the_file_of_a_broker_that_is_down_without_an_address(operator_at, suffix):
-    """Both the file and the backup lack the address, as after a rollback with pykraft 0.14.0."""
+    """Both the file and the backup lack the address."""
     operator = operator_at("kraft-brokers")
 
     async def restart_in_vain(command):
@@ -238,183 +224,3 @@ def test_a_broker_is_not_stopped_for_a_wrong_file_of_another_mode_that_fetch_has
     with pytest.raises(ChangeError, match="listener-protocol-map"):
         operator.run("kraft-brokers")
     assert operator.nodes.restarts == {}
-
-
-@pytest.mark.parametrize(
-    ("left", "backup", "reason"),
-    [
-        ({}, {}, None),
-        ({FLAG: "false"}, {}, "the agent of broker 2 is older"),
-        ({}, {CONNECT: None}, NO_ADDRESS),
-    ],
-    ids=["our files", "a file that it misreads", "a file that Kafka rejects"],
-)
-def test_old_agents_get_the_goal_of_a_rollback_only_if_they_would_write_the_right_files(
-    operator_at, monkeypatch, left, backup, reason
-):
-    operator, goals = operator_at("kraft-brokers"), []
-    monkeypatch.setattr(agents, "REVISION", 2)
-    operator.edit(2, left)
-    operator.edit(2, backup, ".before-migration")
-
-    def runner(_cluster, _executor, phases, new_runner=agents.Runner, **options):
-        goals.append(phases)
-        return new_runner(_cluster, _executor, phases, **options)
-
-    async def use(set_goal):
-        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
-        result = await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)
-        assert result.outcome == ("refused" if reason else "reached")
-
-    monkeypatch.setattr(agents, "Runner", runner)
-    with_agents(operator.nodes, use, "back")
-    if reason:
-        assert reason in operator.lines[-1]
-        assert (goals, operator.nodes.restarts) == ([], {})
-
-
-@pytest.fixture
-def old_agents(monkeypatch):
-    """Make the agents ignore the files' problems, as those of 0.14.0 do."""
-
-    def file_problems(cluster, node, mode, check=agents.AgentsCluster.file_problems):
-        return check(cluster, node, mode) if cluster.own is None else []
-
-    monkeypatch.setattr(agents, "REVISION", 2)
-    monkeypatch.setattr(agents.AgentsCluster, "file_problems", file_problems)
-
-
-@pytest.mark.parametrize("does_a_poll_fail", [False, True])
-def test_old_agents_keep_the_goal_of_a_rollback_only_until_zookeeper_has_taken_over(
-    operator_at, old_agents, monkeypatch, does_a_poll_fail
-):
-    """The command's regular poll comes too late here, so the command must poll faster, also after an error."""
-    operator = operator_at("dual-write")
-    operator.nodes.plan = replace(operator.plan, settle_s=DEADLINE_S, accept=("log-unreadable",))
-    Path(f"{operator.nodes.path(CONTROLLER)}.before-migration").unlink()
-    operator.nodes.operate("stop", CONTROLLER)
-    operator.edit(2, {CONNECT: None})
-    errors = [NodeRequestError("no response")] * does_a_poll_fail
-
-    async def poll(cluster, *, real_poll=agents.AgentsCluster.poll, **options):
-        if cluster.own is None and errors and operator.is_zookeeper_released():
-            raise errors.pop()
-        return await real_poll(cluster, **options)
-
-    async def use(set_goal):
-        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
-        assert (await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)).outcome == "refused"
-
-    monkeypatch.setattr(agents.AgentsCluster, "poll", poll)
-    monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.LOOK_INTERVAL_S", math.inf)
-    with_agents(operator.nodes, use, "back")
-    assert operator.is_zookeeper_released()
-    assert operator.nodes.restarts == {}
-    assert NO_ADDRESS in operator.lines[-1]
-    assert "Keep this command running" in str(operator.lines)
-
-
-@pytest.mark.parametrize("is_interrupted", [False, True], ids=["it times out", "it is interrupted"])
-def test_old_agents_lose_a_goal_with_a_wrong_file_when_the_command_ends(
-    operator_at, old_agents, monkeypatch, capsys, is_interrupted
-):
-    operator = operator_at("kraft-brokers")
-    nodes = operator.nodes
-    nodes.operate("stop", CONTROLLER)
-    operator.edit(2, {CONNECT: None}, ".before-migration")
-    plan, connect = replace(nodes.plan, agents=True), partial(connected, nodes.zookeeper)
-    monkeypatch.setattr(command, "load_cluster", lambda _: agents.AgentsCluster(plan, nodes.directory, connect))
-    options = Namespace(plan="plan.toml", dry_run=False, until="back", approve="never", json=False)
-    options.timeout = DEADLINE_S if is_interrupted else 1
-
-    async def shared_state():
-        async with connected(operator.nodes.zookeeper) as port:
-            return await read_state(port)
-
-    async def has_goal():
-        return (await shared_state()).goal == "back"
-
-    async def use(_):
-        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(command._run, options)
-            if is_interrupted:
-                assert await async_poll(has_goal, DEADLINE_S)
-                signal.raise_signal(signal.SIGINT)
-        state = await shared_state()
-        assert (state.goal, state.reached) == ("back", "back")
-
-    with_agents(operator.nodes, use, "back")
-    printed = capsys.readouterr().err
-    assert all(each in printed for each in ("has no zookeeper.connect", "has withdrawn", "stopped: "))
-    assert not any(each in printed for each in ("They keep trying", "keep their goal"))
-    assert ("the agents made no progress" in printed) != is_interrupted
-
-
-def test_a_withdrawal_of_the_old_agents_goal_is_repeated_if_zookeeper_fails(operator_at, old_agents, monkeypatch):
-    operator = operator_at("dual-write")
-    operator.nodes.plan = replace(operator.plan, settle_s=DEADLINE_S, accept=("log-unreadable",))
-    Path(f"{operator.nodes.path(CONTROLLER)}.before-migration").unlink()
-    operator.nodes.operate("stop", CONTROLLER)
-    operator.edit(2, {CONNECT: None})
-    errors = [ZooKeeperError("no response")]
-
-    async def update_or_fail(port, **fields):
-        if fields["reached"] and errors:
-            raise errors.pop()
-        await update_state(port, **fields)
-
-    async def use(set_goal):
-        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
-        with pytest.raises(ZooKeeperError, match="no response"):
-            await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)
-        async with connected(operator.nodes.zookeeper) as port:
-            assert (await read_state(port)).reached == "back"
-
-    monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.update_state", update_or_fail)
-    with_agents(operator.nodes, use, "back")
-    assert "has withdrawn" in operator.lines[-1]
-
-
-@pytest.mark.parametrize("is_refused_at_once", [False, True])
-@pytest.mark.parametrize("recovers", [False, True])
-def test_the_command_insists_on_a_withdrawal_and_says_to_stop_the_agents_if_zookeeper_keeps_failing(
-    operator_at, old_agents, monkeypatch, is_refused_at_once, recovers
-):
-    operator = operator_at("kraft-brokers")
-    if not is_refused_at_once:
-        operator.nodes.operate("stop", CONTROLLER)
-    operator.edit(2, {CONNECT: None}, ".before-migration")
-    failures_left = 2 if recovers else math.inf
-
-    async def update_or_fail(port, **fields):
-        nonlocal failures_left
-        if fields["reached"] and failures_left:
-            failures_left -= 1
-            raise ZooKeeperError("no response")
-        await update_state(port, **fields)
-
-    async def use(set_goal):
-        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
-        with pytest.raises(ZooKeeperError) if is_refused_at_once else nullcontext():
-            await set_goal(timeout_s=1, reporter=operator.lines.append)
-
-    monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate.update_state", update_or_fail)
-    if not recovers:
-        monkeypatch.setattr("pykraft.migration_tools.orchestrator.migrate._WITHDRAWAL_TIMEOUT_S", 0.5)
-    with_agents(operator.nodes, use, "back")
-    assert "has no zookeeper.connect" in operator.lines[-1]
-    assert ("has withdrawn" if recovers else "Stop the agents") in operator.lines[-1]
-
-
-def test_the_command_warns_that_an_old_agent_misjudges_the_mode_of_another_node(operator_at, monkeypatch):
-    operator = operator_at("kraft-brokers")
-    operator.edit(2, {FLAG: "true", CONNECT: "in-memory:2181"})
-
-    async def use(set_goal):
-        assert await async_poll(operator.have_agents_reported, DEADLINE_S)
-        await set_goal(timeout_s=DEADLINE_S, reporter=operator.lines.append)
-
-    monkeypatch.setattr(agents, "REVISION", 2)
-    with_agents(operator.nodes, use, "back")
-    assert "misjudges the mode of broker 2" in str(operator.lines)

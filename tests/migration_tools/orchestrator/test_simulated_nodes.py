@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -20,11 +19,11 @@ from pykraft.common.polling import async_poll
 from pykraft.log.files import replace_file
 from pykraft.migration_tools.behaviour import baseline
 from pykraft.migration_tools.orchestrator import agents, node_files, runner
-from pykraft.migration_tools.orchestrator.agents import Agent, AgentsCluster, AgentsExecutor
+from pykraft.migration_tools.orchestrator.agents import Agent, AgentsCluster
 from pykraft.migration_tools.orchestrator.cluster import Connect, PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.lock import MigrationLock, read_state, update_state
-from pykraft.migration_tools.orchestrator.managed_node import ChangeError, Execute, ManagedNode
+from pykraft.migration_tools.orchestrator.managed_node import Execute, ManagedNode
 from pykraft.migration_tools.orchestrator.migrate import migrate
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, mode_of, parse
 from pykraft.migration_tools.orchestrator.partitions import partitions_in_log
@@ -36,7 +35,7 @@ from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
-from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, OpResult, SessionState, ZooKeeperPort
+from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, OpResult, SessionState, ZooKeeperPort
 
 pytestmark = pytest.mark.integration
 
@@ -526,20 +525,3 @@ def test_a_rollback_through_node_agents_retries_a_restart_command_that_had_no_ef
     assert baseline.ROOT not in cluster.zookeeper.tree.nodes
     assert (skipped, cluster.zookeeper.tree.nodes[STATE].version) == ([], 9)
     assert cluster.nodes.restarts[1] >= 2
-
-
-async def test_the_orchestrator_refuses_to_reconfigure_a_node_whose_agent_version_is_too_old(cluster: Cluster) -> None:
-    """An old agent, whose report has no revision number, would not apply the brokers' settings to the controller."""
-    plan = cluster.nodes.plan
-    async with cluster.connect() as port, AgentsCluster(plan, cluster.directory, cluster.connect).opened() as planned:
-        await update_state(port, goal="quorum")
-        for node_id, node in planned.nodes.items():
-            settings = node.settings()
-            text = settings.text + ("num.partitions=7\n" if node_id in BROKERS else "")
-            report = {"settings": {"kind": settings.kind, "text": text}, "runs": node_id in BROKERS}
-            await port.multi([Create(f"{REPORTS}/{node_id}", json.dumps(report).encode())])
-        with pytest.raises(ChangeError, match="the agent of controller 3000 is too old"):
-            await Runner(
-                planned, AgentsExecutor(planned), FORWARD, reporter=print, approver=approve_all, timeout_s=0
-            ).run()
-        assert (await read_state(port)).node_id is None

@@ -189,14 +189,13 @@ class Site:
             command = [*PYKRAFT, "migration", "agent", "PLAN.toml", "--node-id", str(id_)]
             self._lab.own(Process("agent", command, self._lab.folder / host).start())
 
-    def migration(self, *arguments, source=None):
-        """Run `pykraft migration`, and return whether it succeeded. `source` selects another pykraft source tree."""
-        environment = [] if source is None else ["env", f"PYTHONPATH={source}"]
+    def migration(self, *arguments):
+        """Run `pykraft migration`, and return whether it succeeded."""
         with self._terminal.open("a") as terminal:
             print("$ pykraft migration", *arguments, file=terminal, flush=True)
             begin = terminal.tell()
             done = subprocess.run(
-                [*environment, *PYKRAFT, "migration", *arguments],
+                [*PYKRAFT, "migration", *arguments],
                 cwd=self._lab.folder / DESK,
                 input=b"finalize\n",
                 stdout=terminal,
@@ -206,13 +205,13 @@ class Site:
         assert done.returncode in (0, 1), self.output
         return done.returncode == 0
 
-    def run(self, goal, timeout_s=90, source=None):
+    def run(self, goal, timeout_s=90):
         """Migrate up to the stage `goal`, or roll back if it is `rollback`.
 
         Return whether the command has succeeded.
         """
         command = ["rollback", "PLAN.toml"] if goal == "rollback" else ["run", "PLAN.toml", "--until", goal]
-        return self.migration(*command, "--approve", "never", "--timeout", str(timeout_s), source=source)
+        return self.migration(*command, "--approve", "never", "--timeout", str(timeout_s))
 
     def require_healthy(self, new_topic):
         self.client.create(new_topic)
