@@ -17,7 +17,7 @@ theme:
       scheme: slate
       primary: black
 extra_css: [site.css]
-hooks: [tools/manual/site_pages.py, tools/manual/site_redirects.py]
+hooks: [tools/manual/site_pages.py]
 exclude_docs: |
   conformance/**/*.gz
 plugins:
@@ -137,7 +137,6 @@ nav:
       - Metrics: reference/metrics.md
       - Limits: reference/limits.md
       - Performance: reference/performance.md
-      - Public names and formats: reference/stability.md
       - Glossary: reference/glossary.md
   - Protocol rules:
       - Overview: conformance/rules/README.md
@@ -155,9 +154,7 @@ nav:
       - conformance/rules/broker-failures.md
       - conformance/rules/broker-zookeeper.md
       - Conformance results: conformance/README.md
-  - Changelog:
-      - Recent versions: CHANGELOG.md
-      - Before 0.11.0: earlier-changes.md
+  - Changelog: CHANGELOG.md
   - Internals:
       - Contributing: CONTRIBUTING.md
       - Architecture: internals/architecture.md
@@ -166,7 +163,6 @@ nav:
       - Test suites and generators: internals/test-suites.md
       - Kafka's system tests: internals/system-tests.md
       - Simulation: internals/simulation.md
-      - Compatibility tests: internals/compatibility.md
       - Codec: internals/codec.md
       - Internal limits: internals/limits.md
       - Add an API to the controller: internals/adding-an-api.md

@@ -11,9 +11,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from codegen.modules import module_name, module_text, qualified_names
+from codegen.modules import module_name, module_text
 from codegen.registry import api_text, releases_module_text
-from codegen.released import ReleasedClasses
 from codegen.releases import load_releases
 from codegen.schema import Message, SchemaError, load
 
@@ -41,12 +40,10 @@ def load_all(root: Path) -> list[Message]:
 def generate(root: Path) -> dict[Path, str]:
     """Return the text of every generated file, by its path from the root of the checkout."""
     messages = load_all(root)
-    released = ReleasedClasses(root)
-    released.require({name for message in messages for name in qualified_names(message).values()})
     files = {PROTOCOL / directory / "__init__.py": text for directory, text in _PACKAGE_TEXTS.items()}
     for message in messages:
         directory = "records" if message.is_record else "messages"
-        files[PROTOCOL / directory / f"{module_name(message)}.py"] = module_text(message, released)
+        files[PROTOCOL / directory / f"{module_name(message)}.py"] = module_text(message)
     files[PROTOCOL / "api_tables.py"] = api_text(messages)
     releases = load_releases(root / "schemas" / "releases.json")
     files[PROTOCOL / "release_tables.py"] = releases_module_text(releases)
@@ -84,12 +81,7 @@ def main(arguments: list[str] | None = None) -> int:
     shown = commands.add_parser("show", help="print the straight-line code of one version")
     shown.add_argument("name")
     shown.add_argument("version", type=int)
-    argv = sys.argv[1:] if arguments is None else arguments
-    if argv in ([], ["write"]):
-        parser.error("to write the generated files, run `tools/generate`")
-    if argv == ["check"]:
-        parser.error("to list the stale generated files, run `tools/generate --check`")
-    options = parser.parse_args(argv)
+    options = parser.parse_args(arguments)
     try:
         print(show(options.name, options.version), end="")
     except SchemaError as error:

@@ -16,9 +16,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from codegen.merge import differences, merge, renamed, with_structs_of
+from codegen.merge import differences, merge, renamed
 from codegen.releases import LISTENERS, Api, Release, releases_text
-from codegen.schema import Message, SchemaError, load, parse
+from codegen.schema import Message, SchemaError, parse
 from codegen.writer import schema_text
 from pykraft.lab import jars
 
@@ -164,15 +164,12 @@ def main() -> None:
 
 
 def write(messages: Mapping[str, Message], releases: Mapping[str, Release]) -> None:
-    """Write the schema files and releases.json, and delete stale schema files.
-
-    Structs that a new schema has dropped are kept from its old file.
-    """
+    """Write the schema files and releases.json, and delete stale schema files."""
     written = set()
     for message in messages.values():
         path = ROOT / "schemas" / ("records" if message.is_record else "messages") / f"{message.name}.json"
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(schema_text(with_structs_of(message, load(path)) if path.exists() else message), "utf-8")
+        path.write_text(schema_text(message), "utf-8")
         written.add(path)
     for stale in {*(ROOT / "schemas").glob("*/*.json")} - written:
         stale.unlink()

@@ -159,17 +159,6 @@ def _field(first: Field | None, second: Field | None, span: _Span, name: str) ->
     )
 
 
-def with_structs_of(message: Message, previous: Message) -> Message:
-    """Return `message` plus the structs that only `previous` defines, so that their classes are still generated."""
-    present = {struct.name for struct in message.structs()}
-    kept = [
-        dataclasses.replace(struct, fields=tuple(dataclasses.replace(field, fields=()) for field in struct.fields))
-        for struct in previous.structs()
-        if struct.name not in present
-    ]
-    return dataclasses.replace(message, common=(*message.common, *kept))
-
-
 def renamed(message: Message, names: dict[str, str]) -> Message:
     """Return a copy of a schema with the message, its fields and its inline structs renamed according to `names`."""
 

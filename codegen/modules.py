@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from codegen.names import attribute, json_name, snake
-from codegen.released import ReleasedClasses
 from codegen.schema import Field, Message
 
 BANNER: Final = (
@@ -30,13 +29,7 @@ def module_name(message: Message) -> str:
     return snake(message.name)
 
 
-def qualified_names(message: Message) -> dict[str, str]:
-    """Map each class of a message's module to its dotted name in the listings of the released API."""
-    module = f"{'records' if message.is_record else 'messages'}.{module_name(message)}"
-    return {name: f"{module}.{name}" for name in (*(struct.name for struct in message.structs()), message.class_name)}
-
-
-def module_text(message: Message, released: ReleasedClasses) -> str:
+def module_text(message: Message) -> str:
     """Return the source of the module that defines the classes of a message and its structs."""
     structs = list(message.structs())
     for struct in structs:
@@ -45,9 +38,9 @@ def module_text(message: Message, released: ReleasedClasses) -> str:
     directory = "records" if message.is_record else "messages"
     frozen = _frozen(message)
     bases = {struct.name: "FrozenStruct" if struct.name in frozen else "Struct" for struct in structs}
-    body = [_class_text(struct.name, bases[struct.name], struct.fields, message, released) for struct in structs]
-    body.append(_class_text(message.class_name, "Message", message.fields, message, released))
-    code = "\n\n\n".join(body)
+    body = [_class_lines(struct.name, bases[struct.name], struct.fields, message) for struct in structs]
+    body.append(_class_lines(message.class_name, "Message", message.fields, message))
+    code = "\n\n\n".join(map("\n".join, body))
     return "\n".join(
         (
             BANNER.format(source=f"schemas/{directory}/{message.name}.json") + f'"""{_summary(message)}"""',
@@ -99,8 +92,6 @@ def _imports(message: Message, code: str, bases: set[str]) -> Iterator[str]:
     names = sorted({"RequestMessage" if response else "Message", *bases})
     if "UnknownTaggedFields" in code:
         names.append("UnknownTaggedFields")
-    if "AcceptsFormerOrder" in code:
-        yield "from pykraft.protocol.former_order import AcceptsFormerOrder"
     yield f"from pykraft.protocol.message import {', '.join(names)}"
     uuid = [name for name, used in (("ZERO_UUID", "= ZERO_UUID" in code), ("Uuid", _uses_uuid(message))) if used]
     if uuid:
@@ -114,20 +105,10 @@ def _uses_uuid(message: Message) -> bool:
     return any(field.element == "uuid" for field in _every_field(message))
 
 
-def _class_text(name: str, base: str, fields: tuple[Field, ...], message: Message, released: ReleasedClasses) -> str:
-    qualified = qualified_names(message)[name]
-    order = released.order(qualified, [attribute(field.name) for field in fields])
-    return "\n".join(_class_lines(name, base, fields, message, order, released.former_order(qualified)))
-
-
-def _class_lines(
-    name: str, base: str, fields: tuple[Field, ...], message: Message, order: list[str], former: list[str] | None
-) -> Iterator[str]:
-    """Yield the source lines of a class. Its attributes follow `order`, and its `WIRE` text follows the schema."""
+def _class_lines(name: str, base: str, fields: tuple[Field, ...], message: Message) -> Iterator[str]:
+    """Yield the source lines of a class. Its attributes and the lines of its `WIRE` are in the schema's order."""
     frozen = _frozen(message)
     keywords = ", frozen=True" if base == "FrozenStruct" else ""
-    if former:
-        keywords += ", metaclass=AcceptsFormerOrder"
     response = _response_class(message) if base == "Message" else None
     written = f'RequestMessage["{name}", "{response}"]' if response else base
     yield f"class {name}({written}{keywords}):"
@@ -140,19 +121,15 @@ def _class_lines(
         if message.flexible:
             yield f"    FLEXIBLE_FROM = {message.flexible.lowest}"
         yield ""
-    for field in sorted(fields, key=lambda field: order.index(attribute(field.name))):
+    for field in fields:
         yield f"    {attribute(field.name)}: {_annotation(field)} = {_default(field, frozen)}"
     if message.flexible:
         yield "    unknown_tagged_fields: UnknownTaggedFields = ()"
-    if former:
-        yield ""
-        yield f"    FORMER_ORDER = {(*former, 'unknown_tagged_fields')!r}".replace("'", '"')
     if fields:
         yield ""
         yield '    WIRE = """'
-        for line, field in enumerate(fields):
-            position = order.index(attribute(field.name))
-            yield "        " + _wire_line(field) + ("" if position == line else f" position={position}")
+        for field in fields:
+            yield "        " + _wire_line(field)
         yield '    """'
     elif not message.flexible:
         yield "    pass"

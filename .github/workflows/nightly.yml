@@ -19,8 +19,6 @@ jobs:
         tiers: [kafka, fast integration oracle, dependencies conformance, suite]
     steps:
       - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0  # A test runs an earlier release.
       - uses: actions/setup-python@v5
         with:
           # The last one is the default. The newest dependencies are tested with the other.

@@ -8,7 +8,6 @@ These invariants hold:
 
 * A command only parses and prints. Its decisions are in the package that it calls.
 * The exit code is 0 for success, 1 if a check has failed, and 2 if there is no result.
-* A released option keeps its abbreviations; see `common.alias`.
 
 Read `main` and `common` first.
 """

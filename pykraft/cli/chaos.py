@@ -10,7 +10,7 @@ from pathlib import Path
 from pykraft.chaos.evidence import KINDS
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster import cluster_options, prepare
-from pykraft.cli.common import UsageError, alias, json_option, list_ungrouped_last
+from pykraft.cli.common import UsageError, json_option, list_ungrouped_last
 from pykraft.cli.controller import key_value
 
 SHIPPED = Path(__file__).parents[1] / "chaos" / "schedules"
@@ -129,10 +129,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option("--exactly-once", action="store_true", help="report a token in several records or lines as `repeated`")
     json_option(parser, "print the verdict as one JSON object; the application's stdout goes to stderr")
     cluster_options(parser, port=0)
-    alias(parser, "--start-timeout", "--st")  # Otherwise ambiguous with --strict and --output-topic.
-    alias(parser, "--input-value", "--input-")
-    alias(parser, "--override", "--o")
-    alias(parser, "--junit-xml", "--junit", "--juni", "--jun", "--ju")
     list_ungrouped_last(parser, "the cluster, and other options")
     parser.set_defaults(func=run)
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pykraft.cli.argument_types import byte_count
 from pykraft.cli.cluster_from_log import from_log_options, shape_of
-from pykraft.cli.common import DONE, UsageError, alias, host_port, json_option, set_up_logging
+from pykraft.cli.common import DONE, UsageError, host_port, json_option, set_up_logging
 from pykraft.cli.controller import key_value
 from pykraft.server.event_loop import favour_event_loop, importing
 
@@ -176,9 +176,6 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
         metavar="HOST:PORT",
         help="serve a web page with the cluster's clients, metadata, requests and responses",
     )
-    alias(parser, "--faults", "--f")  # Otherwise ambiguous with --from-log and --until.
-    alias(parser, "--ui", "--u")
-    alias(parser, "--advertised-host", *("--advertised-"[:end] for end in range(len("--ad"), len("--advertised-") + 1)))
 
 
 def _numbers(text: str) -> list[int]:

@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
 
-from pykraft.cli.common import ADDRESS_PREFIX, alias, client_security, command_config_option, host_port, say
+from pykraft.cli.common import ADDRESS_PREFIX, client_security, command_config_option, host_port, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.reader import StoredLog
@@ -52,7 +52,6 @@ def zookeeper_option(parser: argparse.ArgumentParser, *, required: bool) -> None
     parser.add_argument(
         "--zookeeper", required=required, metavar="CONNECT", help="the cluster's zookeeper.connect: HOST:PORT,…/chroot"
     )
-    alias(parser, "--zookeeper", "--z")
     parser.add_argument(
         "--zk-tls-config-file",
         type=Path,

@@ -180,22 +180,6 @@ class Parser(argparse.ArgumentParser):
         if action.choices is not None and value not in action.choices:
             raise usage_advice.invalid_choice(self, action, str(value), self.words)
 
-    def _get_option_tuples(self, option_string: str) -> Any:
-        matches = super()._get_option_tuples(option_string)
-        renamed = {action for flag, action in self._option_string_actions.items() if flag not in action.option_strings}
-        older = [match for match in matches if match[0] not in renamed or match[1] not in match[0].option_strings]
-        return list({match[0]: match for match in older or matches}.values())
-
-
-def alias(parser: argparse.ArgumentParser, flag: str, *old_spellings: str) -> None:
-    """Accept earlier spellings of `flag`, which the parser already has. Help and completion show only `flag`.
-
-    An abbreviation that matches both `flag` and another flag of the command keeps meaning the other flag, so renaming
-    a flag breaks no command line. If a new flag makes an abbreviation ambiguous, list the abbreviation here.
-    """
-    actions = parser._option_string_actions
-    actions.update(dict.fromkeys(old_spellings, actions[flag]))
-
 
 def list_ungrouped_last(parser: argparse.ArgumentParser, title: str) -> None:
     """Move the options that are in no group to the end of the help, under `title`."""

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, host_port, set_up_logging
+from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, host_port, set_up_logging
 from pykraft.common.user_files import read_text
 from pykraft.errors import is_expected, root_causes
 from pykraft.gate import KilledError
@@ -191,10 +191,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="HOST:PORT",
         help="serve a web page with the cluster's metadata, requests and responses. The `ready` event has the link",
     )
-    alias(parser, "--release", "--release-version")
-    alias(parser, "--cluster-id", "--c")
-    alias(parser, "--faults", "--f")
-    alias(parser, "--listen", "--l", "--li")
     parser.set_defaults(func=run)
 
 

@@ -18,14 +18,12 @@ from pykraft.cli.common import (
     DONE,
     UsageError,
     add_subcommands,
-    alias,
     host_port,
     json_option,
     say,
     table,
 )
 from pykraft.cli.termination import terminated_as_interrupted
-from pykraft.common.address import HostPort
 from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
@@ -113,14 +111,10 @@ def add_up(parser: argparse.ArgumentParser) -> None:
     option("--faults", type=Path, metavar="FILE", help="TOML file of fault injection rules for the pykraft controller")
     option(
         "--control",
-        type=_control,
-        action=_Control,
+        type=host_port,
         metavar="HOST:PORT",
         help="serve the pykraft controller's control interface here, for `pykraft faults`",
     )
-    # These abbreviations stay valid although --control and --faults begin alike.
-    alias(parser, "--controllers", "--c", "--co", "--con", "--cont", "--contr", "--contro")
-    alias(parser, "--data", "--f")
     json_option(parser)
     parser.set_defaults(func=run_up)
 
@@ -129,7 +123,6 @@ def add_down(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `pykraft lab down`."""
     parser.epilog = "example: pykraft lab down --data /tmp/pykraft-lab-x"
     parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="directory that `lab up` printed")
-    alias(parser, "--data", "--folder")
     json_option(parser, 'print {"stopped": [NAME, …]}')
     parser.set_defaults(func=run_down)
 
@@ -164,9 +157,6 @@ def _cluster_arguments(parser: argparse.ArgumentParser) -> None:
         help="security protocol between brokers, controllers and ZooKeeper (default: plaintext)",
     )
     option("--data", type=Path, metavar="DIR", help="new or empty directory for data and logs (default: temporary)")
-    alias(parser, "--release", "--kafka")
-    alias(parser, "--controllers", "--controller")
-    alias(parser, "--data", "--folder")
 
 
 def _positive(text: str) -> int:
@@ -186,20 +176,6 @@ def _controllers(text: str) -> tuple[str, ...]:
     if text.isdecimal():
         return (PYKRAFT,) * _positive(text)
     return tuple(each if each in (PYKRAFT, KAFKA) else _parse_kafka_version(each) for each in text.split(","))
-
-
-def _control(text: str) -> object:
-    return (text,) if text in (PYKRAFT, KAFKA) else host_port(text)
-
-
-class _Control(argparse.Action):
-    """The argparse action for `--control`, which is both an option and an abbreviation of `--controller`.
-
-    An address is stored in `control`. Another value, such as `pykraft` or `kafka`, is stored in `controllers`.
-    """
-
-    def __call__(self, parser: object, namespace: argparse.Namespace, value: object, flag: object = None) -> None:
-        setattr(namespace, "control" if isinstance(value, HostPort) else "controllers", value)
 
 
 def _versions(text: str) -> tuple[str, ...]:

@@ -43,6 +43,7 @@ from pykraft.server.settings import NodeSettings
 
 OPTIONS_VARIABLE: Final = "PYKRAFT_OPTS"
 KAFKA_LOGGERS_PROPERTY: Final = "pykraft.kafka.loggers"
+"""Turns on Kafka's logger names. A stored jar of pykraft 0.5.0 does not set this property."""
 GAUGE_INTERVAL_S: Final = 0.1
 _ZOOKEEPER_TLS: Final = ("zookeeper.ssl.", "zookeeper.client.secure")
 """The system properties with which ZooKeeper's Java client uses TLS."""

@@ -11,7 +11,6 @@ from pykraft.cli.common import (
     CHECK_FAILED,
     DONE,
     UsageError,
-    alias,
     client_security,
     command_config_option,
     in_trio,
@@ -54,7 +53,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="number of voters after the handover (default: %(default)s)",
     )
     parser.add_argument("--execute", action="store_true", help="add and remove voters, and wait for each change")
-    alias(parser, "--execute", "--apply")
     command_config_option(parser)
     json_option(parser)
     parser.set_defaults(func=in_trio(run_outgrow))

@@ -8,7 +8,7 @@ import logging
 import sys
 from typing import Final
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, add_subcommands, alias, json_option, table
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, add_subcommands, json_option, table
 from pykraft.cli.wrapping import wrapped
 from pykraft.scenarios.cluster import scenario_cluster
 from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
@@ -52,7 +52,6 @@ def add_run(parser: argparse.ArgumentParser) -> None:
         help="use real brokers and ZooKeeper of this Kafka release, 3.4 to 3.9; needs Java and takes about a minute"
         " (default: simulate them)",
     )
-    alias(parser, "--release", "--kafka")
     json_option(parser, "print a JSON object for each step")
     parser.set_defaults(func=run)
 

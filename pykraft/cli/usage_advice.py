@@ -45,7 +45,7 @@ def _instead_of(parser: argparse.ArgumentParser, flag: str) -> Iterator[str]:
     if advice := _ELSEWHERE.get((parser.prog, flag)):
         yield advice
     flags = parser._option_string_actions
-    spellings = [each for each, action in flags.items() if not _abbreviates(each, action)]
+    spellings = list(flags)
     if len(flag) > len("-x") and (meant := _synonym(flag, spellings) or nearest(flag, spellings)):
         action = flags[meant]
         name = action.option_strings[-1]
@@ -59,10 +59,6 @@ def _instead_of(parser: argparse.ArgumentParser, flag: str) -> Iterator[str]:
 def _synonym(flag: str, offered: Sequence[str]) -> str | None:
     synonym = _SYNONYMS.get(flag)
     return synonym if synonym in offered else None
-
-
-def _abbreviates(word: str, action: argparse.Action) -> bool:
-    return any(flag.startswith(word) and flag != word for flag in action.option_strings)
 
 
 def _name(action: argparse.Action) -> str:

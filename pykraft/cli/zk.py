@@ -11,7 +11,7 @@ import msgspec
 
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import check_security_files, image_options, image_reader, zookeeper, zookeeper_option
-from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, in_trio, json_option, say
 from pykraft.cli.pipes import only_prints
 from pykraft.common.terminal import one_line
 from pykraft.config.kafka_config import KafkaConfig
@@ -112,7 +112,6 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="read the znodes that differ again for this long, since a write may be in flight (default: %(default)g)",
     )
-    alias(parser, "--timeout", "--settle")
     json_option(parser, "print one JSON object for each difference")
     parser.set_defaults(func=in_trio(run_diff))
 

@@ -261,7 +261,10 @@ def summary(results: Iterable[Result]) -> dict[str, int]:
 
 
 def differences(result: Result) -> list[Comparison]:
-    """Return a result's failed comparisons. If it has no `rows`, derive them from `expected` and `got`."""
+    """Return a result's failed comparisons.
+
+    The oldest stored reports have no `rows`, so their comparisons are derived from `expected` and `got`.
+    """
     rows = result.rows
     if not rows and (result.expected, result.got) != (None, None):
         expected = result.expected

@@ -264,12 +264,11 @@ async def _run_groups(
             if group_results[-1].reason == NO_CONNECTION:
                 group_results[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *group_results])}"
             else:  # No list excuses the loss of the target, which keeps all later cases from running.
-                known.apply(group_results[-1])
+                known.apply(group_results[-1], strict=selection.strict)
             if (ended := target.take_exit()) is not None:
                 loss = f"target ended by itself during or before {_last_cases([*results, *group_results])}"
                 watcher.exited(f"The {loss}: {ended}")
                 group_results[-1] = _failed_by_exit(group_results[-1], ended, f"the {loss}")
-        known.skip_known_set_ups(group_results, earlier=results)
         watcher.ends(group, group_results)
         results += group_results
     return results

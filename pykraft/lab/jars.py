@@ -99,7 +99,7 @@ def is_present(version: str = DEFAULT_VERSION) -> bool:
 
 
 def _is_complete(home: Path) -> bool:
-    """Return whether a download is marked as complete and is intact. pykraft before 0.12.0 marked damaged ones too."""
+    """Return whether a download is marked as complete and is intact."""
     return (home / "complete").exists() and _download_problem(home / "libs") is None
 
 

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.changes import Change
@@ -38,12 +38,6 @@ class RecordedLog:
     def at(cls, path: Path, *, skip_unknown: bool = False) -> Self:
         """Open the log at a path, as `pykraft.open_log` does."""
         return cls(StoredLog.at(path, skip_unknown=skip_unknown))
-
-    if not TYPE_CHECKING:
-
-        def __getattr__(self, name: str) -> object:
-            """Delegate to the reader, for compatibility with programs that use its members, such as `segments`."""
-            return getattr(object.__getattribute__(self, "reader"), name)
 
     def __repr__(self) -> str:
         log = self.reader

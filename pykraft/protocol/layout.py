@@ -79,17 +79,11 @@ def fields_by_name(cls: type[AnyStruct]) -> dict[str, Field]:
     return found
 
 
-def positional(cls: type[AnyStruct]) -> list[Field]:
-    """Return the fields of a class in the order of its constructor's arguments."""
-    return sorted(layout(cls), key=lambda field: cls.__struct_fields__.index(field.attr))
-
-
 def _fields(cls: type[AnyStruct]) -> Iterator[Field]:
     module = vars(sys.modules[cls.__module__])
     blank = cls()
     lines = [line for line in cls.WIRE.splitlines() if line.strip()]
-    for number, line in enumerate(lines):
-        attr = cls.__struct_fields__[int(line.partition(" position=")[2] or number)]
+    for attr, line in zip(cls.__struct_fields__, lines, strict=False):
         yield _field(line.split(), attr, module, getattr(blank, attr))
 
 

@@ -13,8 +13,8 @@ UnknownTaggedFields: TypeAlias = tuple[tuple[int, bytes], ...]
 class AnyStruct:
     """The base of all generated structs. `WIRE` holds the fields in wire order, one a line: Kafka's JSON
     name, type, versions, then any of `null=VERSIONS` (may be null), `tag=TAG:VERSIONS` (is a tagged field), `ignorable`
-    (silently left out of versions that lack it), `flexible=VERSIONS` (its own flexible versions), `position=N` (its
-    index among the attributes, if not that of its line). The values are written as in Kafka's schema files.
+    (silently left out of versions that lack it), `flexible=VERSIONS` (its own flexible versions).
+    The values are written as in Kafka's schema files.
     """
 
     __slots__ = ()

@@ -10,7 +10,7 @@ def run(stage: ScenarioRun) -> None:
     with stage.controller() as c:
         stage.tell("operator", "restarts broker 0 with process.roles=broker, which belongs to a later stage")
         try:
-            with simulated_brokers(c, (0,), kind="kraft", wait=False):
+            with simulated_brokers(c, (0,), mode="kraft", wait=False):
                 stage.event(c, "broker_refused", "rejects broker {broker_id}: {reason}")
         except SimulatedBrokerError:
             pass  # The broker gave up, as a real broker does after a minute.

@@ -743,10 +743,8 @@ def cluster(
         from pykraft.testing.from_log.shape import Shape
         from pykraft.testing.from_log.source import recorded_state
 
-        if brokers not in (None, BROKERS) or racks:
+        if brokers is not None or racks:
             raise ConfigError("the log has the brokers and their racks: leave out `brokers` and `racks`")
-        if brokers is not None:  # The default number is accepted, for callers that pass it explicitly.
-            log.warning("brokers=%s has no effect: the cluster has the brokers of the log", brokers)
         image, assumed = recorded_state(from_log, until)
         shape = Shape(image, release, authorizer=authorizer, assumed=assumed)
         for each in shape.left_out:

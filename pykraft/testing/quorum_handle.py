@@ -8,16 +8,15 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import permutations
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from pykraft.common.address import HostPort
-from pykraft.common.polling import poll
 from pykraft.common.ports import unused_ports
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.faults.errors import FaultError, check_count
 from pykraft.faults.mistakes import NodesById
 from pykraft.faults.requests import standing_rule
-from pykraft.faults.rule import Rule, Rules
+from pykraft.faults.rule import Rules
 from pykraft.faults.scope import AMONG_VOTERS
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
@@ -41,8 +40,6 @@ from pykraft.testing.state import QuorumState
 HOST: Final = "127.0.0.1"
 QUICK: Final = {"controller_quorum_election_timeout_ms": 150, "controller_quorum_fetch_timeout_ms": 1000}
 """Election and fetch timeouts below Kafka's 1 s and 2 s, so that tests get a leader, and notice a dead one, sooner."""
-_SHARED: Final = frozenset({"_group", "_state", "broker_session_timeout_ms", "rules", "journal", "events", "migration"})
-"""The attributes of `Handle` that a quorum of separately started controllers lacks."""
 _CUT_APIS: Final = (*sorted(AMONG_VOTERS), ApiKey.DESCRIBE_QUORUM, ApiKey.ADD_RAFT_VOTER, ApiKey.REMOVE_RAFT_VOTER)
 """The APIs that a network partition cuts: all that one controller sends to another."""
 
@@ -52,30 +49,16 @@ class Quorum(Handle):
 
     `controllers` maps node ids to the individual handles. `voters` is the value of `controller.quorum.voters` for
     brokers.
-
-    Controllers that were started separately share no rules or history. A `Quorum` built from them can find the leader,
-    kill it and partition the network, but raises FaultError for operations that need the shared state.
     """
 
     def __init__(self, controllers: Mapping[int, Controller], voters: str) -> None:
         threads = [thread_of(each) for each in controllers.values()]
         state = threads[0].quorum
+        assert state is not None, "the controllers of a quorum share their state"
+        super().__init__(threads, state)
+        self._cuts = state.cuts
         self.controllers = controllers
         self.voters = voters
-        self._cuts: list[Rule[Any]] = []
-        self._wait_until: Callable[[Callable[[], ControllerThread | None], float], ControllerThread | None] = poll
-        if state is None or any(each.quorum is not state for each in threads):
-            self._threads = threads
-        else:
-            super().__init__(threads, state)
-            self._cuts, self._wait_until = state.cuts, state.history.changes.wait_for
-
-    if not TYPE_CHECKING:  # Type checkers would accept every misspelt member.
-
-        def __getattr__(self, name: str) -> Any:
-            if name in _SHARED:
-                raise FaultError("these controllers were started separately: start them with pykraft.testing.quorum()")
-            return super().__getattr__(name)
 
     @staticmethod
     def of(
@@ -115,7 +98,7 @@ class Quorum(Handle):
             self.check()
             return _latest([thread_of(each) for each in self.controllers.values() if each is not excluded])
 
-        thread = self._wait_until(elected, timeout_s)
+        thread = self._state.history.changes.wait_for(elected, timeout_s)
         if thread is None:
             other = "" if excluded is None else " other"
             advice = "" if self._serving() else self._threads[0].slow_disk_advice

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -11,7 +10,7 @@ from itertools import count, islice
 from typing import Any, Final, Protocol
 
 from pykraft.broker.broker import SimulatedBroker, running, server_of
-from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.broker.mode import BrokerMode
 from pykraft.common.address import HostPort
 from pykraft.controller.releases import Release
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
@@ -19,8 +18,6 @@ from pykraft.testing.blocks import explained_block
 from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.history import History
 from pykraft.testing.quorum_handle import Quorum
-
-log = logging.getLogger(__name__)
 
 START_TIMEOUT_S: Final = 60.0
 START_TIMEOUT_S_EACH: Final = 0.5
@@ -50,10 +47,9 @@ def simulated_brokers(
     brokers: int | Iterable[int] = 1,
     *,
     release: str | None = None,
-    kind: BrokerMode = "kraft",
     racks: Sequence[str] = (),
     wait: bool = True,
-    mode: BrokerMode | None = None,
+    mode: BrokerMode = "kraft",
     **settings: Any,
 ) -> Iterator[list[SimulatedBroker]]:
     """Run simulated brokers during a `with` block, which is entered once all are unfenced and know each other.
@@ -62,7 +58,6 @@ def simulated_brokers(
         controller: The controller or quorum to register with. The brokers of a quorum follow its active controller.
         brokers: The broker ids, or a number of brokers, which get the free ids above the controllers' ids.
         release: Their Kafka release, such as `3.9.1`; by default that of the cluster's metadata.version.
-        kind: Another name for `mode`.
         racks: Their racks, assigned round-robin.
         wait: With False the block begins at once.
         mode: `kraft`, or `zk` or `zookeeper` for migrating brokers in ZooKeeper mode.
@@ -74,12 +69,10 @@ def simulated_brokers(
     >>> with controller() as c, simulated_brokers(c, 3) as brokers:
     ...     brokers[0].kill()
     """
-    if is_zookeeper_mode(kind) and mode == "kraft":
-        raise ValueError(f"mode={mode!r} contradicts kind={kind!r}: they are the same option, so give only one")
     if not isinstance(controller, Handle):
         raise FaultError(f"controller={controller!r}: give a controller or quorum, as in simulated_brokers(c, 3)")
     if isinstance(racks, str):
-        log.warning("racks=%r: each character is a rack; for longer names, give a list", racks)
+        raise FaultError(f"racks={racks!r}: give a list of names")
     _check_settings(settings)
     cluster, address, history = controller.cluster_id, controller.address, group_of(controller).state.history
     external = history.external_broker_ids
@@ -98,7 +91,7 @@ def simulated_brokers(
             cluster_id=cluster,
             controller=HostPort.parse(address),
             release=release,
-            kind=kind if mode is None else mode,
+            kind=mode,
             rack=racks[position % len(racks)] if racks else None,
             **settings,
         )
@@ -132,7 +125,8 @@ def free_broker_ids(controller: Handle, number: int) -> list[int]:
 
 
 def _check_settings(settings: Iterable[str]) -> None:
-    known, others = (inspect.signature(each).parameters for each in (SimulatedBroker, simulated_brokers))
+    known = [name for name in inspect.signature(SimulatedBroker).parameters if name != "kind"]  # That is `mode` here.
+    others = inspect.signature(simulated_brokers).parameters
     for name in settings:
         if name not in known:
             raise unknown("option of simulated brokers", name, [*others, *known])

@@ -5,10 +5,9 @@ import pytest
 from pykraft.testing import SimulatedBroker, controller, kafka_cluster, simulated_brokers, small_zookeeper
 
 
-@pytest.mark.parametrize("option", ["kind", "mode"])
 @pytest.mark.parametrize(("mode", "is_migrating"), [("zk", True), ("zookeeper", True), ("kraft", False)])
-def test_a_simulated_broker_sets_is_migrating_zk_broker_only_in_zookeeper_mode(option, mode, is_migrating):
-    with controller() as c, simulated_brokers(c, wait=False, **{option: mode}):
+def test_a_simulated_broker_sets_is_migrating_zk_broker_only_in_zookeeper_mode(mode, is_migrating):
+    with controller() as c, simulated_brokers(c, wait=False, mode=mode):
         assert c.wait_request("BrokerRegistration").message.is_migrating_zk_broker is is_migrating
 
 
@@ -33,9 +32,9 @@ def test_an_unknown_broker_mode_is_rejected(mode, tmp_path):
                 attempt()
 
 
-def test_contradictory_or_misspelled_mode_options_are_rejected(tmp_path):
-    with controller() as c, pytest.raises(ValueError, match="contradicts"):
-        simulated_brokers(c, kind="zk", mode="kraft").__enter__()
+def test_misspelled_mode_options_are_rejected(tmp_path):
+    with controller() as c, pytest.raises(ValueError, match="kind"):
+        simulated_brokers(c, kind="zk").__enter__()
     with pytest.raises(ValueError, match="use mode='zk'"):
         kafka_cluster(tmp_path, kind="zk").__enter__()
     with pytest.raises(ValueError, match="controller='kafak'"):

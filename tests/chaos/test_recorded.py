@@ -20,7 +20,7 @@ WAIT_S = 60
 
 def steps_of(path, first, last=None):
     log = open_log(path)
-    return recorded_schedule(log, first, log.image(last).offset, 3.0).steps
+    return recorded_schedule(log.reader, first, log.image(last).offset, 3.0).steps
 
 
 def health(image):
@@ -107,7 +107,9 @@ def test_replaying_the_incident_in_real_time_reproduces_the_recorded_state(first
     log = open_log(INCIDENT)
     expected = log.image(last)
     with cluster(from_log=INCIDENT, until=first) as c:
-        runner = ScheduleRunner(faults_of(c).injector(), recorded_schedule(log, first, expected.offset, 3.0, gap_s=0))
+        runner = ScheduleRunner(
+            faults_of(c).injector(), recorded_schedule(log.reader, first, expected.offset, 3.0, gap_s=0)
+        )
         runner.run()
         assert c.read(health) == health(expected)
         assert [each.skipped for each in c.faults if each.skipped] == []

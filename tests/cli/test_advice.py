@@ -14,8 +14,12 @@ from pykraft.faults.requests import error_named
 from tests.log_tools.samples import DATA
 from tests.support.command import DEADLINE_S, PYKRAFT
 
-SAMPLES = DATA / "released/46ecef48"
 LOG = DATA / "incident/follower"
+
+
+def stored(name):
+    """Return the path of the newest stored sample with this name."""
+    return max(DATA.glob(f"stored/*/*/{name}"))
 
 
 @pytest.fixture
@@ -25,7 +29,7 @@ def error_of(tmp_path, monkeypatch, capsys):
     (tmp_path / "server.properties").write_text("broker.id=1\nlog.dirs=/var/lib/kafka\n")
     (tmp_path / "slip.toml").write_text("[brokers]\nrestart = \n")
     for name in ("faults.toml", "controller.journal", "report.json", "plan.toml"):
-        (tmp_path / name).symlink_to(SAMPLES / name)
+        (tmp_path / name).symlink_to(stored(name))
     (tmp_path / "copy").symlink_to(LOG)
 
     def run(line):
@@ -115,7 +119,7 @@ def test_the_error_for_an_unknown_release_flag_does_not_mention_inter_broker_pro
 
 
 def test_a_controller_given_a_report_as_its_fault_plan_logs_what_kind_of_file_it_is(tmp_path):
-    arguments = ["controller", "--listen", "127.0.0.1:0", "--data", "data", "--faults", SAMPLES / "report.json"]
+    arguments = ["controller", "--listen", "127.0.0.1:0", "--data", "data", "--faults", stored("report.json")]
     done = subprocess.run([*PYKRAFT, *arguments], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 2
     assert "report.json is a conformance report" in done.stderr
@@ -145,7 +149,7 @@ def test_passing_a_kafka_listener_as_the_http_control_address_gives_an_explanato
 
 
 def test_a_migration_plan_passed_as_a_properties_file_is_identified_on_stderr(capsys):
-    assert main.main(["migration", "preflight", "--properties", str(SAMPLES / "plan.toml")]) == 1
+    assert main.main(["migration", "preflight", "--properties", str(stored("plan.toml"))]) == 1
     assert "plan.toml is a migration plan, but is read as a properties file" in capsys.readouterr().err
 
 
@@ -190,12 +194,12 @@ def test_an_old_error_name_or_java_exception_name_gets_the_current_error_name_as
     ],
 )
 def test_the_kind_of_each_stored_sample_file_is_detected(sample, kind):
-    assert file_kinds.kind_of(SAMPLES / sample) is kind
+    assert file_kinds.kind_of(stored(sample)) is kind
 
 
 def test_a_tar_archive_that_contains_a_properties_file_is_not_detected_as_properties(tmp_path):
     with tarfile.open(tmp_path / "copy.tar", "w") as archive:
-        archive.add(SAMPLES / "server.properties", "server.properties")
+        archive.add(stored("server.properties"), "server.properties")
     assert file_kinds.kind_of(tmp_path / "copy.tar") is None
 
 

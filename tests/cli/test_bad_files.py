@@ -21,15 +21,14 @@ from tests.cli.bad_files import ACCEPTED, BAD_FILES, TOO_LARGE
 from tests.support.profile import NIGHTLY
 
 ROOT = Path(__file__).parents[2]
-RELEASED = ROOT / "tests/data/released/9c3c5b1"
+STORED = ROOT / "tests/data/stored"
+LOG = STORED / "data-directory/1/data"
 ADDRESS = "127.0.0.1:1"
 FEW = ("huge",)
-PLAN = (RELEASED / "plan.toml").read_text()
-FILES = {"plan.toml": PLAN, "journal": (RELEASED / "controller.journal").read_text(), "image.json": "{}"}
+PLAN = (STORED / "migration-plan/1/plan.toml").read_text()
+FILES = {"plan.toml": PLAN, "journal": (STORED / "journal/1/controller.journal").read_text(), "image.json": "{}"}
 DATA = {
-    f"BAD/{path.relative_to(RELEASED / 'data')}": path.read_bytes().decode("latin-1")
-    for path in (RELEASED / "data").rglob("*")
-    if path.is_file()
+    f"BAD/{path.relative_to(LOG)}": path.read_bytes().decode("latin-1") for path in LOG.rglob("*") if path.is_file()
 }
 
 
@@ -65,7 +64,7 @@ FAULTS += ("fence 1", "unfence 1", "migration go", "restart", "wait 1", "check",
 FAULTS += ("inject move_leader", "injected", "end")
 TLS = "listeners=CONTROLLER://:0 controller.listener.names=CONTROLLER listener.security.protocol.map=CONTROLLER:SSL"
 CLUSTER = "cluster --port 0"
-SERVE = f"log serve {RELEASED}/data --isolate"
+SERVE = f"log serve {LOG} --isolate"
 CLIENT = f"{STATUS} --command-config"
 LIVE = ("history", "diagnose", "stats", "dump", "image", "verify", "view", "follow", "fetch --to copy")
 LIVE += ("schedule --from 0", "export --parquet tables", "compare data")
@@ -77,14 +76,14 @@ READERS = [
         "client", "--command-config BAD", ENDPOINT, STATUS, WAIT, FINALIZE, CONFORMANCE, RECORD, DIFF,
         *(f"log {line} {QUORUM}" for line in LIVE), f"{CLUSTER} {QUORUM}",
         f"outgrow {QUORUM} --leaving 1", f"journal replay journal --to {ADDRESS}",
-        f"conformance replay {RELEASED}/report.json --case C-MUP-01 --to {ADDRESS}",
+        f"conformance replay {STORED}/conformance-report/1/report.json --case C-MUP-01 --to {ADDRESS}",
     ),
     *each(
         "client", f"{ZOOKEEPER} --zk-tls-config-file BAD", "zk dump", f"zk diff {QUORUM}", "migration preflight",
         STATUS, WAIT, FINALIZE, "migration plan new.toml --voters 9@c",
     ),
     *each("fault plan", "--faults BAD", "controller", RECORD, "lab up --data lab", CLUSTER, SERVE),
-    Reader("fault plan", f"migration rehearse plan.toml --dump {RELEASED}/zk-raw.json --faults BAD"),
+    Reader("fault plan", f"migration rehearse plan.toml --dump {STORED}/zookeeper-dump/1/zk-raw.json --faults BAD"),
     *each(
         "token", f"--control {ADDRESS} --control-token BAD", *(f"faults {words}" for words in FAULTS), "controller"
     ),
@@ -120,7 +119,7 @@ READERS = [
     Reader("lab", "lab down --data BAD", "BAD/lab.json"),
     Reader("meta.properties", "controller --data BAD", "BAD/meta.properties", DATA),
     Reader("meta.properties", "log survey BAD --to survey", "BAD/meta.properties", DATA),
-    Reader("properties", f"log survey {RELEASED}/data --to survey --config BAD"),
+    Reader("properties", f"log survey {LOG} --to survey --config BAD"),
     Reader("survey", "log recover BAD --to copy", "BAD/pykraft-survey.json", DATA),
     *(
         Reader("state", "controller --data BAD", f"BAD/__cluster_metadata-0/{name}", DATA)
@@ -186,7 +185,7 @@ def test_the_bad_file_tests_cover_every_argument_that_names_an_input_file():
             is_command = reader.line.startswith(f"{name.rpartition(' ')[0]} ")
             if is_command and "BAD" in str(options.get(action.dest)):
                 covered.add(name)
-    assert arguments.keys() - covered - {"migration back plan"} == WRITTEN_BY | TAKES_ANY_BYTES | READ_AFTER_CONNECTING
+    assert arguments.keys() - covered == WRITTEN_BY | TAKES_ANY_BYTES | READ_AFTER_CONNECTING
 
 
 def problem(run, code, stdout, stderr):

@@ -22,7 +22,7 @@ from tests.server.client import connected, create
 COMMANDS = {
     "migration status": ["migration", "status", "--json", "--bootstrap-controller"],
     "log history": ["log", "history", "--bootstrap-controller"],
-    "conformance": ["conformance", "controller", "--run", "C-REG-01", "--bootstrap-controller"],
+    "conformance": ["conformance", "controller", "--case", "C-REG-01", "--bootstrap-controller"],
 }
 JOURNAL = Path(__file__).parent.parent / "data/journal/kafka-3.9.1.journal"
 

@@ -5,15 +5,12 @@ from __future__ import annotations
 import argparse
 import logging
 import re
-from collections import defaultdict
 
 import pytest
 
 from pykraft.cli import main
-from pykraft.cli.common import Parser, alias, run, table
+from pykraft.cli.common import run, table
 from pykraft.cli.completion import load_all, subparsers
-from tools.public_api.released import listing_of
-from tools.release_history.releases import RELEASES
 
 PARSER = main.make_parser(main.COMMANDS)
 load_all(PARSER)
@@ -36,8 +33,6 @@ METAVARS = {
     "--voters": {"ID@HOST:PORT,…", "ID@HOST[:PORT],…"},
 }
 """The metavars that a flag may have in any command's help."""
-RETIRED = {"--apply", "--controller", "--folder", "--kafka", "--node", "--patience", "--run"}
-RETIRED |= {"--settle", "--silence", "--stage"}
 WITHOUT_JSON_FLAG = {"controller", "log serve", "log view", "journal view"}
 WITHOUT_JSON_FLAG |= {"protocol decode", "protocol encode", "protocol frame"}
 """The commands whose stdout is always JSON."""
@@ -63,16 +58,6 @@ def test_a_flag_takes_the_same_kind_of_value_everywhere() -> None:
     ] == []
 
 
-def test_help_texts_do_not_mention_retired_flag_names() -> None:
-    assert [
-        (name, word)
-        for name, parser in COMMANDS.items()
-        for word in re.findall(r"--[a-z-]+", f"{parser.format_usage()} {parser.description} {parser.epilog}")
-        if word in RETIRED
-    ] == []
-    assert [(name, flag) for name, flag, action in flags() if set(re.split("[^a-z-]", action.help)) & RETIRED] == []
-
-
 def test_every_argument_has_help_and_no_help_points_to_a_file_of_the_checkout() -> None:
     for name, parser in COMMANDS.items():
         assert all(each.help or isinstance(each, argparse._SubParsersAction) for each in parser._actions), name
@@ -83,37 +68,6 @@ def test_every_command_can_print_json() -> None:
     leaves = {name: parser for name, parser in COMMANDS.items() if name not in GROUPS}
     without = {name for name, parser in leaves.items() if "--json" not in parser._option_string_actions}
     assert {name.removeprefix("pykraft ") for name in without} == WITHOUT_JSON_FLAG
-
-
-@pytest.mark.parametrize("commit", [release.commit for release in RELEASES])
-def test_released_flags_and_their_abbreviations_keep_their_meaning(commit: str) -> None:
-    released = defaultdict(lambda: {"--help"})
-    for name, flag in re.findall(
-        r"^(pykraft[a-z ]*) (--[a-z-]+)$", "\n".join(listing_of(commit, "commands")), re.MULTILINE
-    ):
-        released[name].add(flag)
-    assert len(released) > 15
-    lost = []
-    for name, known in released.items():
-        parser = COMMANDS[name]
-        actions = parser._option_string_actions
-        for flag, word in ((each, each[:end]) for each in known for end in range(3, len(each))):
-            if [each for each in known if each.startswith(word)] == [flag]:
-                found = [actions[word]] if word in actions else [each[0] for each in parser._get_option_tuples(word)]
-                if found != [actions[flag]]:
-                    lost.append(f"{name} {word} ({flag})")
-    # The second release gave that word to a flag of its own.
-    assert set(lost) <= {"pykraft lab up --control (--controller)"}, sorted(lost)
-
-
-def test_a_flag_alias_is_accepted_but_hidden_from_the_help() -> None:
-    parser = Parser()
-    for flag in ("--release", "--rate"):
-        parser.add_argument(flag)
-    alias(parser, "--release", "--kafka")
-    for words in ("--kafka 1 --r 2", "--k=1 --ra 2", "--re 1 --rate 2"):
-        assert vars(parser.parse_args(words.split())) == {"release": "1", "rate": "2"}
-    assert "--kafka" not in parser.format_help()
 
 
 @pytest.mark.parametrize("name", GROUPS)
@@ -137,7 +91,7 @@ def test_a_command_group_without_a_subcommand_lists_its_subcommands(name: str, c
         ("--verison", "did you mean --version?"),
         ("log image x --untill=3", "pykraft log image: error: unrecognized arguments: --untill; did you mean --until?"),
         ("zk dump --zookeper a:1", "did you mean --zookeeper?"),
-        ("lab up --kafak 3.9", "did you mean --release?"),
+        ("lab up --relaese 3.9", "did you mean --release?"),
         ("log verify x y", "pykraft log verify: error: unrecognized arguments: y"),
         ("log bisect --from -- --jsn", "argument --from: expected one argument"),
     ],

@@ -32,7 +32,7 @@ def heed_interrupts() -> None:
         "zk diff --zookeeper ADDRESS --bootstrap-controller ADDRESS",
         "migration preflight --zookeeper ADDRESS",
         "migration status --bootstrap-controller ADDRESS",
-        "migration wait --stage copy --bootstrap-controller ADDRESS",
+        "migration wait --until copy --bootstrap-controller ADDRESS",
     ],
 )
 def test_sigint_ends_a_command_with_exit_code_2_and_no_output(words: str) -> None:

@@ -142,7 +142,7 @@ def test_replay_reports_responses_that_differ_from_the_journal(
 )
 def test_invalid_arguments_exit_2_with_the_reason(words: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:
     try:
-        journal = Path(__file__).parents[1] / "data/released/9c3c5b1/controller.journal"
+        journal = Path(__file__).parents[1] / "data/stored/journal/1/controller.journal"
         code: object = main([str(journal) if word == "JOURNAL" else word for word in words.split()])
     except SystemExit as ended:
         code = ended.code

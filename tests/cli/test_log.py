@@ -113,7 +113,6 @@ def test_a_log_can_be_read_from_stdin(path: str) -> None:
         ["dump", path],
         ["image", path],
         ["diff", f"{path}", str(CONTROLLER_LOG)],
-        ["explain", "5", path],
         ["explain", path, "5"],
     ):
         command = [*PYKRAFT, "log", *arguments]
@@ -162,19 +161,9 @@ def test_explain_prints_the_bytes_and_fields_of_the_batch_at_an_offset(capsys: p
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == f"{CONTROLLER_LOG}, batch at byte 400, 72 bytes"
     assert lines[1].split() == ["400", "0000000000000006", "base_offset", "6"]
-    assert main(["log", "explain", "--json", "6", str(CONTROLLER_LOG)]) == 0
+    assert main(["log", "explain", "--json", str(CONTROLLER_LOG), "6"]) == 0
     assert json.loads(capsys.readouterr().out.splitlines()[0])["bytes"] == "0000000000000006"
-    assert main(["log", "explain", "999", str(CONTROLLER_LOG)]) == 2
-
-
-def test_explain_takes_path_and_offset_in_either_order(tmp_path: Path, capsys, monkeypatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    Path("9").symlink_to(CONTROLLER_DATA)
-    for words in ("9 6", "6 9", "6 ./9"):
-        assert main(["log", "explain", *words.split()]) == 0
-        assert "batch at byte 400" in capsys.readouterr().out
-    assert main(["log", "explain", str(CONTROLLER_DATA), "six"]) == 2
-    assert "'six' is not an offset" in capsys.readouterr().err
+    assert main(["log", "explain", str(CONTROLLER_LOG), "999"]) == 2
 
 
 def test_bisect_accepts_timestamps_for_from_and_until(capsys) -> None:

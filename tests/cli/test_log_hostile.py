@@ -123,11 +123,11 @@ def test_no_command_prints_a_traceback_for_a_mutated_log(
         edits = [["--anonymise", "--map-id", "1=7"], ["--drop", "NO_OP_RECORD", "--drop", "3-5", "--renumber"]]
         commands = [
             ["dump", log],
-            ["dump", "--kafka", "4.1", log],
+            ["dump", "--release", "4.1", log],
             ["dump", "--json", log],
             ["verify", log],
             ["verify", "--json", log],
-            ["explain", "7", log],
+            ["explain", log, "7"],
             ["image", log],
             ["image", "--until", "7", log],
             ["diff", f"{log}@5", log],
@@ -171,7 +171,7 @@ READERS: Final = (
 
 def words(reader: list[str], log: Path) -> list[str]:
     tail = ["--", "true"] if reader == ["bisect"] else []
-    return [*(word.replace("{}", f"{log}.tables") for word in reader), str(log), *tail]
+    return [reader[0], str(log), *(word.replace("{}", f"{log}.tables") for word in reader[1:]), *tail]
 
 
 @pytest.mark.parametrize("reader", READERS, ids=" ".join)
@@ -214,7 +214,7 @@ def test_a_segment_without_a_complete_batch_is_treated_as_an_empty_log(tmp_path:
     (tmp_path / SEGMENT).write_bytes(content)
     assert run("verify", str(tmp_path))[0] == bool(content)
     assert run("image", str(tmp_path))[0] == 0
-    assert "offset 3" in refused("explain", "3", str(tmp_path))
+    assert "offset 3" in refused("explain", str(tmp_path), "3")
     assert "names no leader" in refused("serve", str(tmp_path), "--cluster-id", "x")
 
 
@@ -272,6 +272,6 @@ def test_a_path_that_is_not_utf_8_works_with_ascii_output(tmp_path: Path) -> Non
     shutil.copy(CONTROLLER_LOG, Path(os.fsdecode(path)) / SEGMENT)
     environment = {**os.environ, "PYTHONIOENCODING": "ascii"}
     for arguments in ([b"dump"], [b"verify"], [b"image"], [b"explain", b"5"]):
-        command = [sys.executable.encode(), b"-m", b"pykraft", b"log", *arguments, path]
+        command = [sys.executable.encode(), b"-m", b"pykraft", b"log", arguments[0], path, *arguments[1:]]
         done = subprocess.run(command, env=environment, capture_output=True, timeout=TIMEOUT_S, check=False)
         assert (done.returncode, b"Traceback" in done.stderr) == (0, False), done.stderr

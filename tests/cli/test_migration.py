@@ -272,13 +272,13 @@ def test_status_reports_the_state_of_every_migration_stage(run: Run, zookeeper: 
         code, printed = run(*status, "--zookeeper", "zk", "--max-lag", "0")
         assert code == 1
         assert "ZooKeeper is 1 records behind" in printed
-        code, printed = run(*status, "--zookeeper", "zk", "--brokers", "1,2")
+        code, printed = run(*status, "--zookeeper", "zk", "--broker-list", "1,2")
         assert code == 1
         assert "broker 2 is not registered" in printed
 
         wait = ("migration", "wait", "--bootstrap-controller", controller.address, "--zookeeper", "zk")
-        assert run(*wait, "--stage", "copy")[0] == 0
-        code, printed = run(*wait, "--stage", "finalized", "--timeout", "0.3")
+        assert run(*wait, "--until", "copy")[0] == 0
+        code, printed = run(*wait, "--until", "finalized", "--timeout", "0.3")
         assert code == 1
         assert "finalized was not done within 0.3 s" in printed
     assert run(*status, "--json")[0] == 2, "nobody answers"
@@ -434,7 +434,7 @@ def test_zk_dump_labels_each_znode_with_its_kind(run: Run, zookeeper: FakeZooKee
 
 def test_zk_diff_lists_the_writes_that_zookeeper_lacks(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED)
-    diff = ("zk", "diff", "--zookeeper", "zk", "--data", str(data), "--settle", "0")
+    diff = ("zk", "diff", "--zookeeper", "zk", "--data", str(data), "--timeout", "0")
     code, printed = run(*diff)
     assert code == 1
     assert "CreateTopic orders" in printed

@@ -209,7 +209,7 @@ def test_a_migration_interrupted_before_editing_a_file_can_be_resumed_and_rolled
     assert (len(done), operator.log) == (written, [])
     assert operator("run", "--approve", "never")[0] == 1
     assert operator.log == ["restart 3000"]
-    assert operator("back", "--approve", "never")[0] == 0
+    assert operator("rollback", "--approve", "never")[0] == 0
     assert operator.now() == operator.files
 
 
@@ -243,17 +243,17 @@ def test_a_rollback_that_cannot_be_completed_is_not_started(operator: Operator, 
     (operator.directory / "up-3000").touch()
     for path in operator.directory.glob("*.properties"):
         path.write_text(path.read_text() + "zookeeper.metadata.migration.enable=true\n")
-    code, printed = operator("back", "--approve", "never")
+    code, printed = operator("rollback", "--approve", "never")
     assert (code, operator.log) == (1, [])
     assert "there are no ZooKeeper-mode settings of broker 0, 1 to return to" in printed
     for broker in (0, 1):
         (operator.directory / f"broker-{broker}.properties.before-migration").write_text(BROKER.format(broker, broker))
     for broker in (1, 0):
-        code, printed = operator("back", "--approve", "never")
+        code, printed = operator("rollback", "--approve", "never")
         assert code == 1, "the brokers do not respond, and their znodes are the old ones"
         assert f"broker {broker} still runs in migration mode: its `restart` command has not given it" in printed
         register_anew(zookeeper, broker)
-    assert operator("back", "--approve", "never")[0] == 0
+    assert operator("rollback", "--approve", "never")[0] == 0
     assert operator.log == ["stop 3000", "restart 1", "restart 0"]
 
 
@@ -265,7 +265,7 @@ def test_a_properties_file_keeps_its_encoding_through_run_and_rollback(operator:
     assert operator("run", "--approve", "never")[0] == 1
     for each in (path, path.with_name(f"{path.name}.before-migration")):
         assert each.read_bytes().startswith(comment)
-    assert operator("back", "--approve", "never")[0] == 0
+    assert operator("rollback", "--approve", "never")[0] == 0
     assert path.read_bytes() == comment + CONTROLLER.encode()
 
 
@@ -335,7 +335,7 @@ def test_a_generated_plan_lists_the_brokers_registered_in_zookeeper(
     tmp_path: Path, zookeeper: FakeZooKeeper, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "PLAN.toml"
-    arguments = ["migration", "plan", str(path), "--zookeeper", "zk:2181/kafka", "--controllers", "3000@c1,3001@c2"]
+    arguments = ["migration", "plan", str(path), "--zookeeper", "zk:2181/kafka", "--voters", "3000@c1,3001@c2"]
     assert main(arguments) == 0
     plan = parse_plan(path.read_text())
     assert (plan.zookeeper, plan.brokers.hosts) == ("zk:2181/kafka", {0: "127.0.0.1", 1: "127.0.0.2"})
@@ -352,10 +352,10 @@ def test_a_generated_plan_keeps_the_zookeeper_tls_config_file(
     path, security = tmp_path / "PLAN.toml", tmp_path / "zookeeper.properties"
     security.touch()
     arguments = ["migration", "plan", str(path), "--zookeeper", "zk:2181", "--zk-tls-config-file", str(security)]
-    assert main([*arguments, "--controllers", "3000@c1"]) == 0
+    assert main([*arguments, "--voters", "3000@c1"]) == 0
     assert parse_plan(path.read_text()).zk_tls_config_file == str(security)
     with pytest.raises(SystemExit):
-        main([*arguments, "--controllers", "3000@c1,3000@c2"])
+        main([*arguments, "--voters", "3000@c1,3000@c2"])
     assert "has 3000 twice" in capsys.readouterr().err
 
 
@@ -512,7 +512,7 @@ def test_simulated_brokers_migrate_to_dual_write_and_roll_back(operator: Operato
             if action == "stop":
                 c.stop()
             elif done.count(f"restart {node_id}") == 1:
-                stack.enter_context(simulated_brokers(c, [node_id], kind="zookeeper", wait=False))
+                stack.enter_context(simulated_brokers(c, [node_id], mode="zookeeper", wait=False))
             else:
                 register_anew(zookeeper, node_id)
             return True
@@ -539,12 +539,12 @@ def test_simulated_brokers_migrate_to_dual_write_and_roll_back(operator: Operato
         assert done == ["restart 1", "restart 0"]
         assert c.migration.state == "DUAL_WRITE"
 
-        code, printed = operator("back", "--approve", "never")
+        code, printed = operator("rollback", "--approve", "never")
         assert code == 1
         assert "/controller does not exist: no broker has been elected controller yet" in printed
         assert done[2:] == ["stop 3000"]
         make(zookeeper, {paths.CONTROLLER: '{"version":2,"brokerid":0,"timestamp":"1","kraftControllerEpoch":-1}'})
-        code, printed = operator("back", "--approve", "never")
+        code, printed = operator("rollback", "--approve", "never")
         assert code == 0, printed
         assert done[3:] == ["restart 1", "restart 0"]
 

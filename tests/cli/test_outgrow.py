@@ -43,7 +43,7 @@ def test_outgrow_hands_the_quorum_over_to_new_controllers(
     with controller(node_id=1, **QUICK) as first:
         command = ["outgrow", "--bootstrap-controller", first.address, "--leaving", "1", "--controllers", "2"]
         assert main([*command, "--controllers", "0"]) == 2
-        assert main([*command, "--apply"]) == 1
+        assert main([*command, "--execute"]) == 1
         output = capsys.readouterr().out
         assert "Start 2 more of Kafka's controllers" in output
         assert f"--cluster-id={CLUSTER_ID} --no-initial-controllers" in output

@@ -21,7 +21,7 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.znodes import ZnodeError, decode_config, encode_config
 from tests.log_tools.samples import SEGMENT, batches, leader_change
-from tools.public_api.samples import in_memory_zookeeper
+from tests.support.in_process import in_memory_zookeeper
 
 SECRETS = {"listener.name.x.ssl.truststore.password": "918273", "plugin.basic.auth.user.info": "564738"}
 CONFIGS = {**SECRETS, "max.connections.per.ip.overrides": "10.1.2.3:5,[fe80::7]:6", "log.cleaner.threads": "47"}

@@ -113,13 +113,15 @@ class LiveReaders:
         """
         first, last = self.wait_for(first_user), self.wait_for(last_user)
         log = pykraft.open_log(data)
-        start = max(1, log.start_offset)  # A controller that joined late has begun with a snapshot.
+        start = max(1, log.reader.start_offset)  # A controller that joined late has begun with a snapshot.
         assert start <= first
         history = log.history(start=start, until=last)
         expected = after_first_elections(json.loads(msgspec.json.encode(each)) for each in history)
         followed = (each for each in self.follow.events if start <= each["offset"] <= last)
         assert after_first_elections(followed) == expected
-        steps = [step.offset for step in iter(History().read(log).__next__, None) if first <= step.offset <= last]
+        steps = [
+            step.offset for step in iter(History().read(log.reader).__next__, None) if first <= step.offset <= last
+        ]
         number = self._shown(steps[0])[0]
         assert [self._shown(offset) for offset in steps] == [*enumerate(steps, number)]
         assert (self.follow.stop(), self.view.stop()) == (0, 0)

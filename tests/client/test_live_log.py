@@ -172,7 +172,7 @@ def test_a_log_copy_restarts_from_a_snapshot_when_the_leader_has_deleted_its_nex
         write_until(c, lambda: snapshot_ends(c.data_directory)[0] > first, "late")
         image = pykraft.open_log(caught_up(live)).image()
         assert image.client_quotas == c.read(lambda image: image.client_quotas)
-    assert pykraft.open_log(tmp_path).start_offset == live.copy.start_offset > end
+    assert pykraft.open_log(tmp_path).reader.start_offset == live.copy.start_offset > end
 
 
 def test_a_copy_of_a_live_log_omits_records_above_the_high_watermark(tmp_path):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from codegen.__main__ import ROOT, generate, main, show
+from codegen.__main__ import ROOT, generate, show
 from codegen.names import attribute, snake
 from codegen.schema import SchemaError
 from tools.generators.__main__ import outputs
@@ -82,13 +82,3 @@ def test_schema_names_are_converted_to_snake_case(name: str, expected: str) -> N
 def test_a_schema_field_whose_python_name_is_reserved_is_rejected(name: str) -> None:
     with pytest.raises(ValueError, match="cannot be an attribute"):
         attribute(name)
-
-
-@pytest.mark.parametrize(
-    ("arguments", "instead"),
-    [([], "tools/generate"), (["write"], "tools/generate"), (["check"], "tools/generate --check")],
-)
-def test_a_removed_generator_command_fails_and_names_its_replacement(arguments, instead, capsys):
-    with pytest.raises(SystemExit, match="2"):
-        main(arguments)
-    assert f"run `{instead}`" in capsys.readouterr().err

@@ -16,7 +16,7 @@ from pykraft.journal.anonymise import anonymised
 from pykraft.journal.file import JournalError, read_journal
 from pykraft.zookeeper import jute
 
-JOURNAL = (Path(__file__).parents[1] / "data/released/9c3c5b1/controller.journal").read_bytes()
+JOURNAL = (Path(__file__).parents[1] / "data/stored/journal/1/controller.journal").read_bytes()
 SETTINGS = b"node.id : 3\nlisteners=CONTROLLER://[::1]:9\\\n 093\n# x\ncontroller.quorum.voters=3@\\u0061:1\r\n"
 CHILDREN = struct.pack("!ii1si2s", 2, 1, b"a", 2, b"bc")
 

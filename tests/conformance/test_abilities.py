@@ -56,7 +56,7 @@ def test_a_note_that_several_cases_have_is_printed_once_with_their_ids(verbose):
         "C-ISR-04": "ran without an earlier leader (expected 1000009)",
     }
     results = [result(REQUIRED[id_], Verdict.PASS, reason=note) for id_, note in notes.items()]
-    stored = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
+    stored = load(Path(__file__).parents[1] / "data/stored/conformance-report/1/report.json")
     report = msgspec.structs.replace(stored, groups={"C-HB": "", "C-ISR": ""}, cases=results, causes=[])
     lines = ["".join(text for text, _ in line) for line in report_lines(report, str, verbose=verbose)]
     for part, ids in ("an earlier leader", "C-HB-09, C-HB-10, C-ISR-04"), ("a topic", "C-HB-10"):

@@ -198,13 +198,6 @@ def test_output_is_coloured_only_on_a_terminal(controller, capsys, monkeypatch):
     assert "\x1b[32m1 passed" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("command", ["controller --bootstrap-controller 127.0.0.1:9093", "broker --folder data"])
-def test_flags_of_earlier_releases_work_as_aliases_of_the_current_flags(command):
-    old = f"conformance {command} --run A --case B --like-kafka 3.9 --patience 7 --silence 2"
-    options = main.parse(old.split())
-    assert (options.case, options.release, options.timeout, options.quiet_period) == (["A", "B"], "3.9", 7, 2)
-
-
 @pytest.mark.parametrize("value", ["-1", "nan", "inf", "soon"])
 def test_the_timeout_flag_rejects_negative_infinite_and_non_numeric_values(value, capsys):
     with pytest.raises(SystemExit, match="2"):
@@ -265,7 +258,7 @@ def test_conformance_replay_exits_0_even_if_the_recorded_traffic_is_truncated(co
     assert conformance("replay", str(path), "--case", "C-TOP-08") == 0
 
 
-@pytest.mark.parametrize("flag", ["--bootstrap-controller", "--bootstrap", "--bootstrap-server"])
+@pytest.mark.parametrize("flag", ["--bootstrap-controller", "--bootstrap-server"])
 @pytest.mark.parametrize("prefix", ["CONTROLLER://", "1@"])
 def test_an_address_prefixed_with_a_listener_name_or_node_id_is_refused_with_advice(flag, prefix, capsys):
     with pytest.raises(SystemExit, match="2"):

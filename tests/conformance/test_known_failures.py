@@ -1,14 +1,11 @@
 """Tests the conformance suite's lists of known failures.
 
-An unexpected pass fails the suite if the case is in the user's list, unless the case has been made less strict. Cases
-in the bundled list for Apache Kafka may pass.
+A case in the user's list that passes is reported. Cases in the bundled list for Apache Kafka may pass.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,10 +15,8 @@ from pykraft.common.formats import FormatVersionError
 from pykraft.common.user_files import UserFileError
 from pykraft.conformance import causes, controller, known
 from pykraft.conformance.abilities import abilities, heading_of
-from pykraft.conformance.broker import shutdown
-from pykraft.conformance.case import require, setting_up
 from pykraft.conformance.catalog import all_groups
-from pykraft.conformance.known import RELAXED, KnownFailures
+from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Verdict, load, result
 from pykraft.conformance.runner import Selection, SelectionError
 from pykraft.conformance.suite import Output, run_suite
@@ -29,12 +24,12 @@ from tests.conformance.made_up import GROUP, Nothing
 
 
 async def run_cases(
-    folder: Path, name: str = "kafka", **output: object
+    folder: Path, name: str = "kafka", *, strict: bool = False, **output: object
 ) -> tuple[int, Mapping[str, tuple[Verdict, str]]]:
     """Run one passing and one failing case, and return the exit code and each case's verdict and reason."""
     report = folder / "report.json"
     wanted = Output(report=report, **output)  # type: ignore[arg-type]
-    code = await run_suite([GROUP], Nothing(name), Selection(run=["C-MUP-0[12]"]), wanted, [])
+    code = await run_suite([GROUP], Nothing(name), Selection(run=["C-MUP-0[12]"], strict=strict), wanted, [])
     return code, {each.id[-2:]: (each.verdict, each.reason or "") for each in load(report).cases}
 
 
@@ -48,33 +43,13 @@ async def test_a_known_failure_does_not_fail_the_run(tmp_path: Path) -> None:
     )
 
 
-async def test_a_known_failure_that_now_passes_fails_the_run(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("strict", "code", "verdict"), [(False, 0, Verdict.WARN), (True, 1, Verdict.FAIL)])
+async def test_a_known_failure_that_passes_is_reported_and_fails_only_a_strict_run(tmp_path, strict, code, verdict):
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-01\nC-MUP-02\n")
-    code, results = await run_cases(tmp_path, known_failures=path)
-    assert (code, results["01"][0], results["02"][0]) == (1, Verdict.FAIL, Verdict.KNOWN)
+    found, results = await run_cases(tmp_path, strict=strict, known_failures=path)
+    assert (found, results["01"][0], results["02"][0]) == (code, verdict, Verdict.KNOWN)
     assert "remove it from the list" in results["01"][1]
-
-
-@pytest.mark.parametrize(
-    "case_id", ["C-ELE-09", "C-MIG-40", "C-ENV-01", "C-ENV-06", "C-GEN-133", "B-APP-01", "Z-LSR-01"]
-)
-def test_a_known_failure_gets_a_warning_if_it_passes_because_the_case_was_made_less_strict(case_id: str) -> None:
-    cases = {case.id: case for group in all_groups() for case in group}
-    passed = result(cases[case_id], Verdict.PASS)
-    KnownFailures({case_id: ""}, is_strict=True).apply(passed)
-    assert (passed.verdict, RELAXED - cases.keys()) == (Verdict.WARN, set())
-
-
-@pytest.mark.parametrize("strict", [False, True])
-async def test_the_suite_exits_0_if_a_known_failure_passes_because_the_case_was_made_less_strict(
-    tmp_path, monkeypatch, strict
-):
-    monkeypatch.setattr(known, "RELAXED", {"C-MUP-01"})
-    path = tmp_path / "known.txt"
-    path.write_text("C-MUP-01\n")
-    selection = Selection(run=["C-MUP-01"], strict=strict)
-    assert await run_suite([GROUP], Nothing("other"), selection, Output(known_failures=path), []) == 0
 
 
 async def test_an_unknown_case_id_in_the_known_failures_file_is_rejected_with_a_suggestion(tmp_path: Path) -> None:
@@ -195,66 +170,8 @@ def test_the_command_warns_of_a_pattern_only_once(tmp_path, caplog, kraft_contro
 def applied(case_id, verdict, listed, **fields):
     (case,) = (case for group in all_groups() for case in group if case.id == case_id)
     found = result(case, verdict, **fields)
-    KnownFailures(dict.fromkeys(listed, ""), is_strict=True).apply(found)
+    KnownFailures(dict.fromkeys(listed, ""), reports_passes=True).apply(found)
     return found
-
-
-async def run_shutdown_cases(path, older_got, step="stopping", *, rewrite=False):
-    """Return the exit code of a run in which the new B-SHD-07 fails, and then B-SHD-01 if it has an `older_got`."""
-
-    async def check(got, step, _target):
-        with setting_up(step):
-            require(got is None, "broker", "a heartbeat", got)
-
-    checks = {"B-SHD-07": partial(check, "none within 2 s", step), "B-SHD-01": partial(check, older_got, None)}
-    cases = [replace(case, check=checks[case.id]) for case in shutdown.GROUP if case.id in checks]
-    output = Output(known_failures=path, rewrite_known=rewrite)
-    return await run_suite([replace(shutdown.GROUP, cases=cases)], Nothing(), Selection(), output, [])
-
-
-@pytest.mark.parametrize(
-    ("older_got", "step", "code"),
-    [
-        ("none within 10 s", "stopping", 0),
-        ("none within 2 s", None, 1),
-        ("an exit", "stopping", 1),
-        (None, "stopping", 1),
-    ],
-    ids=["the same failure", "not in the set-up", "another failure", "the listed case passes"],
-)
-async def test_a_new_case_is_skipped_only_if_its_set_up_fails_like_a_listed_case(tmp_path, older_got, step, code):
-    (path := tmp_path / "known.txt").write_text("B-SHD-01\n")
-    assert await run_shutdown_cases(path, older_got, step) == code
-
-
-@pytest.mark.parametrize("older_got", ["none within 2 s", None])
-async def test_a_rewritten_list_has_a_new_case_whose_set_up_fails(tmp_path, older_got):
-    (path := tmp_path / "known.txt").write_text("B-SHD-01\n")
-    assert await run_shutdown_cases(path, older_got, rewrite=True) == 0
-    assert "B-SHD-07" in KnownFailures.of_file(path).listed
-    assert await run_shutdown_cases(path, older_got) == 0
-
-
-def test_failures_that_differ_only_in_topic_ids_and_broker_ids_are_the_same():
-    older = applied("C-MIG-27", Verdict.FAIL, ["C-MIG-27"], expected="{topic id: a-B, ISR: [1]}", got="none")
-    new = applied("C-MIG-59", Verdict.FAIL, [], step="leading", expected="{topic id: c_D, ISR: [2, 3]}", got="none")
-    KnownFailures({"C-MIG-27": ""}).skip_known_set_ups([new], earlier=[older])
-    assert new.verdict is Verdict.SKIP
-    assert new.reason.startswith("leading fails like the known failure C-MIG-27")
-
-
-def test_the_reason_for_skipping_a_new_case_does_not_repeat_the_brokers_log():
-    got = "the broker exited with code 0\nINFO the last line of its log"
-    older = applied("B-SHD-01", Verdict.FAIL, ["B-SHD-01"], expected="a heartbeat", got=got)
-    new = applied("B-SHD-07", Verdict.FAIL, [], step="stopping", expected="a heartbeat", got=got)
-    KnownFailures({"B-SHD-01": ""}).skip_known_set_ups([new], earlier=[older])
-    assert new.verdict is Verdict.SKIP
-    assert "B-SHD-01" in new.reason
-    assert "its log" not in new.reason
-
-
-def test_the_added_cases_exist():
-    Selection().require(all_groups(), known.ADDED)
 
 
 @pytest.mark.parametrize("case_id", ["C-PID-01", "C-REG-01"])

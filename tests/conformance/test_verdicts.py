@@ -58,7 +58,7 @@ def test_reported_values_are_json_serializable_and_omit_secrets():
 
 
 def test_a_report_from_an_earlier_release_loads_with_its_differences_and_causes():
-    report = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
+    report = load(Path(__file__).parents[1] / "data/stored/conformance-report/1/report.json")
     (failure,) = (each for each in report.cases if each.verdict is Verdict.FAIL)
     assert [str(row) for row in differences(failure)] == ["errorCode: expected 0 NONE, got -1 UNKNOWN_SERVER_ERROR"]
     assert [each.cases for each in causes(report.cases)] == [[failure.id]]
@@ -66,7 +66,7 @@ def test_a_report_from_an_earlier_release_loads_with_its_differences_and_causes(
 
 @pytest.fixture
 def not_hex(tmp_path):
-    text = (Path(__file__).parents[1] / "data/released/9c3c5b1/report.json").read_text()
+    text = (Path(__file__).parents[1] / "data/stored/conformance-report/1/report.json").read_text()
     (tmp_path / "report.json").write_text(re.sub(r'("hex": ?")', r"\1zz", text, count=1))
     return tmp_path / "report.json"
 
@@ -94,7 +94,7 @@ def test_the_advice_for_a_missing_api_does_not_depend_on_the_wording_of_the_fail
 
 def test_two_missing_apis_that_affect_the_same_cases_are_reported_on_one_line():
     results = [result(CASES["C-ENV-01"], Verdict.SKIP, missing=["Envelope", "Vote"])]
-    stored = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
+    stored = load(Path(__file__).parents[1] / "data/stored/conformance-report/1/report.json")
     report = msgspec.structs.replace(stored, groups={"C-ENV": "Envelope"}, cases=results, causes=causes(results))
     lines = ["".join(text for text, _ in line) for line in report_lines(report, str)]
     assert lines.count("  C-ENV-01") == 1
@@ -105,7 +105,7 @@ def test_two_missing_apis_that_affect_the_same_cases_are_reported_on_one_line():
 def test_terminal_and_junit_reports_note_that_a_case_passed_with_an_incomplete_set_up():
     reason = "ran without further partitions"
     results = [result(CASES["C-ENV-01"], Verdict.PASS, reason=reason), result(CASES["C-ENV-02"], Verdict.PASS)]
-    stored = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
+    stored = load(Path(__file__).parents[1] / "data/stored/conformance-report/1/report.json")
     report = msgspec.structs.replace(stored, groups={"C-ENV": "Envelope"}, cases=results, causes=[])
     printed = "".join(text for line in report_lines(report, str) for text, _ in line)
     assert reason in printed

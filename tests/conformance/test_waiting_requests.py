@@ -5,7 +5,6 @@ from functools import partial
 import pytest
 
 from pykraft.conformance.case import defect
-from pykraft.conformance.known import RELAXED
 from pykraft.conformance.report import Verdict, differences, outcome
 from tests.conformance.broker_mutants import at_once
 from tests.conformance.broker_runs import run_cases
@@ -29,4 +28,3 @@ def test_a_late_fetch_response_warns_but_a_garbled_one_or_a_false_acknowledgemen
         (result,) = found.results
         (row,) = differences(result)
         assert (result.verdict, duty in row.part, actual in row.actual) == (verdict, True, True), outcome(result)
-    assert case_id in RELAXED

@@ -74,7 +74,7 @@ PAGES: Final = {
     name: text for name, text in ALL.items() if not re.search(r"tutorials/|adding-an?-(api|case|record)", name)
 }
 """The Markdown pages whose code blocks are tested here. test_tutorials.py and test_adding_*.py cover the rest."""
-WITH_FORMER_OPTIONS: Final = ("CHANGELOG.md", "docs/earlier-changes.md", "docs/reference/stability.md")
+WITH_FORMER_OPTIONS: Final = ("CHANGELOG.md",)
 
 
 def blocks(text: str, language: str) -> list[str]:

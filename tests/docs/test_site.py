@@ -12,13 +12,13 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from playwright.sync_api import sync_playwright
+from tools.manual.site_redirects import MOVED
 
 import pykraft.testing
 from pykraft.testing.pytest_plugin import MARKS
 from tests.docs.checkout import ROOT
 from tools.generators.diagrams import MACHINES
 from tools.manual.screenshots import browser_path, launched
-from tools.manual.site_redirects import MOVED
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
@@ -104,14 +104,3 @@ def test_site_search_ranks_guides_above_conformance_pages(site_url):
         first = pages_found("kill broker")[:5]
         assert not [name for name in first if name.startswith("conformance/")], first
         assert pages_found("FastAPI xdist")[0] == "test-process.html"
-
-
-@pytest.mark.skipif(browser_path() is None, reason="there is no Chromium: tools/setup installs it")
-def test_the_old_url_of_a_moved_page_redirects_and_keeps_its_anchor(site_url):
-    with sync_playwright() as playwright, launched(playwright) as browser:
-        for old, new in {**MOVED, "reference/launcher.html#loggers": "launcher.html#loggers"}.items():
-            page = browser.new_page()
-            page.goto(site_url + old, wait_until="commit")
-            page.wait_for_url(site_url + new)
-            assert page.locator(":target" if "#" in new else "article").count() == 1, old
-            page.close()

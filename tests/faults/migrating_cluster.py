@@ -187,5 +187,5 @@ def migrating_cluster(held_before: str | None = None, address: str | None = None
         if held_before is not None:
             c.migration.hold(before=held_before)
             c.restart()  # The first states may be past already.
-        with simulated_brokers(c, (0, 1), kind="zookeeper", wait=False):
+        with simulated_brokers(c, (0, 1), mode="zookeeper", wait=False):
             yield MigratingCluster(c, zookeeper)

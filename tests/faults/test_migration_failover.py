@@ -40,7 +40,7 @@ def migrating_quorum(zookeeper: FakeZooKeeper, held_before: str) -> Iterator[Quo
         for c in q.controllers.values():
             c.migration.hold(before=held_before)
             c.restart()  # The first states may be past already.
-        with simulated_brokers(q, (0, 1), kind="zookeeper", wait=False):
+        with simulated_brokers(q, (0, 1), mode="zookeeper", wait=False):
             yield q
 
 

@@ -43,8 +43,8 @@ def saved_segments(log_dir, partition):
     return sorted(log_dir.glob(f"*.{partition}.*saved-*.log"))
 
 
-def as_of_0_5_0(survey):
-    """Copy a survey without its `config_file` field, which pykraft 0.5.0 did not write, and return the new path."""
+def without_config_file(survey):
+    """Copy a survey without its `config_file` field, which the oldest stored surveys lack, and return the new path."""
     target = f"{survey}.old"
     with zipfile.ZipFile(survey) as new, zipfile.ZipFile(target, "w") as old:
         for name in new.namelist():

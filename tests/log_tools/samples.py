@@ -27,8 +27,8 @@ TIMESTAMP_MS = 1_795_255_047_007
 
 
 def kafka_logs() -> list[Path]:
-    """Return the directory of each log in tests/data, except pykraft's release samples. Kafka wrote most of them."""
-    found = {path.parent for path in DATA.rglob(SEGMENT) if "released" not in path.parts}
+    """Return the directory of each log in tests/data, except pykraft's stored samples. Kafka wrote most of them."""
+    found = {path.parent for path in DATA.rglob(SEGMENT) if "stored" not in path.parts}
     return sorted(each.parent if each.name.startswith("__") else each for each in found)
 
 

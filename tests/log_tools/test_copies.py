@@ -50,7 +50,7 @@ def test_log_compare_exits_2_if_the_longest_copy_is_corrupt(tmp_path, capsys):
 
 def test_copies_without_a_common_offset_are_not_called_consistent(tmp_path):
     segment, *_, snapshot = recorded("3.9.1")
-    [first, *_] = pykraft.open_log(segment).batches()
+    [first, *_] = pykraft.open_log(segment).reader.batches()
     (tmp_path / segment.name).write_bytes(segment.read_bytes()[: first.end.position])
     short, whole, late = (pykraft.open_log(each) for each in (tmp_path, segment, snapshot))
     assert [each.state for each in short.compare(late)] == ["unknown", "most-advanced"]

@@ -105,7 +105,7 @@ def test_fast_and_slow_paths_agree_if_a_byte_is_corrupt_in_consecutive_partition
     batches = [([encode_record(PartitionChangeRecord(at % 3, TOPIC_ID, [1, at]), 0)], 1, at) for at in range(7)]
     whole, start, path = with_topic(batches), len(with_topic(batches[:3])), tmp_path / SEGMENT
     path.write_bytes(whole)
-    assert [len(each.batch.values) for each in open_log(path).batches(joined=True)] == [1, 4, 7]
+    assert [len(each.batch.values) for each in open_log(path).reader.batches(joined=True)] == [1, 4, 7]
     size = len(with_topic(batches[:4])) - start
     for at in range(size):
         content = flipped(whole, start, size, at, with_crc)
@@ -163,7 +163,7 @@ def test_image_lookups_reuse_earlier_images_and_give_the_same_results(tmp_path, 
 def test_skipping_no_op_batches_stops_at_a_new_hour_a_new_epoch_or_a_decreasing_timestamp(tmp_path):
     times = [*range(HOUR_MS - 5, HOUR_MS + 6), *range(HOUR_MS + 1, HOUR_MS + 5)]
     (tmp_path / SEGMENT).write_bytes(no_ops(times, 0) + no_ops([HOUR_MS + 9] * 4, 15, epoch=2))
-    found = [(each.batch.header.base_offset, each.skipped) for each in open_log(tmp_path).batches(no_ops="last")]
+    found = [(each.batch.header.base_offset, each.skipped) for each in open_log(tmp_path).reader.batches(no_ops="last")]
     assert found == [(0, 0), (4, 3), (5, 0), (10, 4), (11, 0), (14, 2), (15, 0), (18, 2)]
 
 

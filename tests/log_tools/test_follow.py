@@ -37,7 +37,7 @@ def followed(log, *actions):
             raise StopError
         action()
 
-    changes = follow(pykraft.open_log(log.path), Selection(), Window(first=log.offset + 1), wait)
+    changes = follow(pykraft.open_log(log.path).reader, Selection(), Window(first=log.offset + 1), wait)
     with pytest.raises(StopError):
         found.extend((each.offset, each.new or each.kind) for each in changes)
     return found

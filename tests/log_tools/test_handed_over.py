@@ -145,7 +145,7 @@ def test_a_path_with_several_metadata_logs_is_rejected_with_a_list_of_them(log, 
 
 def test_archives_are_unpacked_only_into_a_private_directory(log, tmp_path):
     path = tar(tmp_path / "a.tar", (f"{tmp_path}/out/{SEGMENT}", (log / SEGMENT).read_bytes()), ("link", str(tmp_path)))
-    [segment] = open_log(path).segments
+    [segment] = open_log(path).reader.segments
     [private] = (tmp_path / "tmp").iterdir()
     assert [each for each in private.rglob("*") if not each.is_dir() or each.is_symlink()] == [segment]
     assert [stat.S_IMODE(each.stat().st_mode) for each in (private, segment)] == [0o700, 0o600]

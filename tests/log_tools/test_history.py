@@ -123,7 +123,7 @@ def test_history_omits_aborted_and_open_transactions(tmp_path, caplog):
 def test_history_read_from_a_snapshot_equals_history_read_from_the_segments(release):
     log, alone = pykraft.open_log(DATA / "replay" / release), pykraft.open_log(recorded(release)[0])
     whole = [*alone.history()]
-    for start in (log.checkpoints[-1].end.offset + step for step in (-1, 0)):
+    for start in (log.reader.checkpoints[-1].end.offset + step for step in (-1, 0)):
         if start <= alone.image().offset:
             assert [*log.history(start=start)] == [each for each in whole if each.offset >= start]
     assert [*log.history()] == whole != []

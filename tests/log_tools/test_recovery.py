@@ -90,7 +90,7 @@ def test_recovery_changes_the_voter_set_one_voter_at_a_time(tmp_path, capsys):
     [found] = objects(capsys, "recover", "successor", "--to", "new", "--node-id", "3002")
     sets = [
         {voter.key for voter in VoterSet.decode(value)}
-        for _, _, batch in pykraft.open_log("new").batches()
+        for _, _, batch in pykraft.open_log("new").reader.batches()
         for kind, value in zip(batch.control_types, batch.values, strict=False)
         if kind == ControlRecordType.KRAFT_VOTERS
     ]
@@ -104,7 +104,9 @@ def test_a_dynamic_quorum_recovered_from_a_snapshot_works_with_a_single_controll
     with controller(data_directory=tmp_path / "old", metadata_log_max_record_bytes_between_snapshots=1) as c:
         set_quota([c.address], "alice")
         end = c.read(lambda image: image.offset)
-        until(lambda: [each for each in pykraft.open_log("old").checkpoints if each.end.offset > end], "a snapshot")
+        until(
+            lambda: [each for each in pykraft.open_log("old").reader.checkpoints if each.end.offset > end], "a snapshot"
+        )
     segment(tmp_path / "old").unlink()
     port = free_port()
     objects(capsys, "recover", "old", "--to", "new", "--node-id", 9, "--endpoint", f"127.0.0.1:{port}")
@@ -170,7 +172,7 @@ def test_a_rejected_recovery_writes_nothing(words, message, tmp_path, capsys):
     segment(tmp_path / "behind").write_bytes(data)
     shutil.copytree(INCIDENT / "leader", tmp_path / "bare")
     with segment(tmp_path / "bare").open("r+b") as file:
-        file.truncate(pykraft.open_log("bare").place_of(437).position)
+        file.truncate(pykraft.open_log("bare").reader.place_of(437).position)
     append(tmp_path / "bare", BeginTransactionRecord(), 437, 2)
     before = sorted(tmp_path.rglob("*"))
     assert main(["log", "recover", *shlex.split(words)]) == 2
@@ -208,13 +210,13 @@ def test_recovery_succeeds_after_the_operator_repairs_a_corrupt_segment_as_the_e
 ):
     directory = shutil.copytree(INCIDENT.parent / "replay/3.9.1", tmp_path / "copy")
     log = pykraft.open_log(directory)
-    split, damaged = log.place_of(50), log.place_of(5)
+    split, damaged = log.reader.place_of(50), log.reader.place_of(5)
     data, later = bytearray(split.path.read_bytes()), directory / f"{split.offset:020}.log"
     data[damaged.position + 70] ^= 1
     split.path.write_bytes(data[: split.position])
     later.write_bytes(data[split.position :])
     if not has_snapshot:
-        log.checkpoints[0].path.unlink()
+        log.reader.checkpoints[0].path.unlink()
     words = ["recover", "copy", "--to", "new", "--node-id", "3000", "--cluster-id", CLUSTER_ID]
     assert main(["log", *words]) == 2
     assert advice in capsys.readouterr().err

@@ -20,13 +20,13 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 from tests.log_tools.disks import FUTURE, STRAY, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import Log, change, config, register, topic, topic_id
 from tests.log_tools.recovery_operator import (
-    as_of_0_5_0,
     host_commands,
     in_shell,
     log_command,
     output_of,
     paste,
     saved_segments,
+    without_config_file,
 )
 
 WHOLE = {0: [0] * 10, 10: [0] * 10, 20: [0] * 5}
@@ -290,7 +290,7 @@ def test_recovery_elects_the_newest_replica_unless_its_first_segments_were_delet
     replica(2, TRIMMED, epochs=epochs)
     checkpoint(2, "replication", 20)
     first, survey, controller = surveyed_with(OWN)
-    found, electable = recover(first, as_of_0_5_0(survey) if is_survey_old else survey, controller)
+    found, electable = recover(first, without_config_file(survey) if is_survey_old else survey, controller)
     assert electable == {leader}
     assert saved(found) == [(1, "copied", [[0, 9]]) if leader == 2 else (2, "moved", [[20, 24]])]
 
@@ -383,11 +383,11 @@ def test_a_survey_ignores_a_properties_file_that_lists_fewer_log_dirs_than_the_n
     assert "is ignored" in caplog.text
 
 
-def test_retention_settings_in_a_survey_from_release_0_5_0_are_not_trusted():
+def test_retention_settings_in_a_survey_that_does_not_say_where_they_came_from_are_not_trusted():
     replica(1, WHOLE, hours=FIRST_SEGMENT_EXPIRED)
     replica(2, TRIMMED, hours=FIRST_SEGMENT_EXPIRED)
     surveyed_with(OWN + WEEK)
-    found, electable = recover(DISKS[1], as_of_0_5_0("two"), "c")
+    found, electable = recover(DISKS[1], without_config_file("two"), "c")
     assert (electable, saved(found)) == ({1, 2}, [(1, "copied", [])])
 
 

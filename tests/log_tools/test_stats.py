@@ -15,7 +15,7 @@ def test_bytes_by_record_type_and_by_hour_add_up_to_the_log_size(release):
     log = pykraft.open_log(DATA / "replay" / release)
     shares = log.stats()
     for by in ("total", "type", "hour"):
-        assert sum(each.bytes for each in shares if each.by == by) == log.size
+        assert sum(each.bytes for each in shares if each.by == by) == log.reader.size
     types = {each.name: each.records for each in shares if each.name.endswith("_RECORD")}
     assert types == Counter(type_name(type(record.message).__name__) for record in log)
 

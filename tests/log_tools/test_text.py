@@ -131,7 +131,7 @@ def test_a_dump_without_its_first_records_gets_its_image_from_the_snapshot(read,
 @pytest.mark.parametrize("path", [INCIDENT, DATA / "log/demo", DATA / "replay/4.4.0"], ids=lambda path: path.name)
 def test_leaders_and_isrs_read_from_a_dump_excerpt_match_the_whole_log(path, read, caplog):
     binary, rng = open_log(path), random.Random(1)
-    lines = [each for each in dump_text(binary.segments[0], "3.9").splitlines() if "NO_OP" not in each]
+    lines = [each for each in dump_text(binary.reader.segments[0], "3.9").splitlines() if "NO_OP" not in each]
     moves = {each.offset: each for each in binary.history() if each.partition is not None and each.old}
     compared = 0
     for _ in range(12):

@@ -196,7 +196,7 @@ def test_damage_before_the_snapshot_only_warns_and_the_elections_around_it_are_f
 def test_no_damaged_byte_before_the_snapshot_is_an_error(incident):
     [segment], trimmed = incident.path.glob("*.log"), open_log(incident.path)
     data = segment.read_bytes()
-    for position in range(0, trimmed.place_of(incident.snapshot + 1).position, 3):
+    for position in range(0, trimmed.reader.place_of(incident.snapshot + 1).position, 3):
         segment.write_bytes(data[:position] + bytes([data[position] ^ 0x55]) + data[position + 1 :])
         assert set() < {each.offset for each in trimmed.diagnose()} <= {*incident.elections}, position
         assert [*trimmed.history()][-1].topic == "last"

@@ -11,8 +11,8 @@ from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProd
 from pykraft.server import snapshots
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.migration_tools.dual_write import DEADLINE_S, SNAPSHOTS, drop_a_write, dry_run_of, idle_until_a_snapshot
+from tests.support.raw_request import send_request
 from tests.support.waiting import until
-from tools.public_api.samples import send_request
 
 pytestmark = pytest.mark.integration
 STRICT = "--max-lag", "0"

@@ -19,8 +19,8 @@ from pykraft.raft.voter_set import ReplicaKey
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.migration.procedures.hidden_faults import as_kafka_writes
 from tests.migration_tools.dual_write import DEADLINE_S, SNAPSHOTS, drop_a_write, dry_run_of, idle_until_a_snapshot
+from tests.support.raw_request import send_request
 from tests.support.waiting import until
-from tools.public_api.samples import send_request
 
 pytestmark = pytest.mark.integration
 OFTEN_IDLE = {"metadata.max.idle.interval.ms": 20}

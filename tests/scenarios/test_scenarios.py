@@ -38,7 +38,7 @@ def test_the_command_lists_and_runs_scenarios_and_rejects_unknown_ones(capsys: p
     printed = capsys.readouterr().out
     assert "pykraft migration finalize: refuses: brokers 0, 1" in printed
     assert scenarios()["finalize-with-zk-broker"].ends in printed
-    assert main.main(["scenario", "run", "precondition-too-late", "--kafka", "3.9.1"]) == 2
+    assert main.main(["scenario", "run", "precondition-too-late", "--release", "3.9.1"]) == 2
     assert "precondition-too-late has simulated brokers only" in capsys.readouterr().err
     assert main.main(["scenario", "run", "finalize"]) == 2
     assert "there is no scenario finalize; there are dual-write-drift" in capsys.readouterr().err

@@ -16,7 +16,7 @@ ELECTION = {"controller_quorum_election_timeout_ms": 1000}
 STEADY = ELECTION | {"controller_quorum_fetch_timeout_ms": LONG_MS}
 FAILOVER = ELECTION | {"controller_quorum_fetch_timeout_ms": 3000}
 TESTS = Path(__file__).parents[1]
-AS_SHIPPED = "compatibility", "docs", "with_kafka/kafka", "with_kafka/oracle"
+AS_SHIPPED = "stored", "docs", "with_kafka/kafka", "with_kafka/oracle"
 """The directories under tests/ whose tests keep pykraft's default timeouts, as a user's tests would."""
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -14,7 +12,6 @@ from pykraft.client.handover import read_facts
 from pykraft.client.quorum import NodeRequestError, call_election
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.testing import Quorum
-from pykraft.testing.quorum_handle import HOST, QUICK, free_ports
 from tests.support.waiting import until
 
 
@@ -129,27 +126,6 @@ def test_create_topic_succeeds_even_if_the_leader_crashes_right_after_committing
         assert q.read(lambda image: [*image.topics_by_name]) == ["orders"]
         with pytest.raises(pykraft.testing.RejectedError, match="TOPIC_ALREADY_EXISTS"):
             q.create_topic("orders")
-
-
-@pytest.mark.integration
-@pytest.mark.expiry
-def test_a_quorum_of_separately_started_controllers_supports_failover_but_not_shared_rules() -> None:
-    ports = dict(enumerate(free_ports(HOST, 3), 1))
-    voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in ports.items())
-    shared = {"controller_quorum_voters": voters, "cluster_id": "MkU3OEVBNTcwNTJENDM2Qg", **QUICK}
-    starts = [pykraft.testing.controller(node_id=node_id, port=port, **shared) for node_id, port in ports.items()]
-    with ExitStack() as stack, ThreadPoolExecutor(len(starts)) as threads:  # Each start waits for an election.
-        q = Quorum(dict(zip(ports, threads.map(stack.enter_context, starts), strict=True)), voters)
-        assert q.cluster_id == shared["cluster_id"]
-        first = q.leader
-        q.partition({first.node_id}, ports.keys() - {first.node_id})
-        assert q.wait_leader(other_than=first) is not first
-        q.heal()
-        killed = q.kill_leader()
-        assert q.wait_leader(other_than=killed) is not killed
-        for spanning in (q.requests, q.mark, lambda: q.on("BrokerHeartbeat", drop=True)):
-            with pytest.raises(ValueError, match="started separately"):
-                spanning()
 
 
 @pytest.mark.integration

@@ -172,7 +172,7 @@ def test_a_replay_replaces_recorded_addresses_unless_isolate_is_false(tmp_path):
         served = open_log(r.data_directory)
         voters = [
             VotersRecord.decode(value, 0).voters[0].endpoints[0]
-            for each in served.batches()
+            for each in served.reader.batches()
             for kind, value in zip(each.batch.control_types, each.batch.values, strict=False)
             if kind == ControlRecordType.KRAFT_VOTERS
         ]

@@ -107,7 +107,7 @@ def test_there_are_no_zookeeper_brokers_from_4_0_on() -> None:
     with (
         controller() as c,
         pytest.raises(ValueError, match=r"use one of 3\.4 to 3\.9"),
-        simulated_brokers(c, 1, release="4.0", kind="zookeeper"),
+        simulated_brokers(c, 1, release="4.0", mode="zookeeper"),
     ):
         pass
 

@@ -17,7 +17,7 @@ import pytest
 
 from pykraft import open_log
 from pykraft.lab.process import EventProcess
-from tools.public_api.stored import CLUSTER_ID
+from tests.stored.clusters import CLUSTER_ID
 
 pytestmark = [pytest.mark.integration, pytest.mark.nightly]
 

@@ -19,8 +19,8 @@ from pykraft.security.settings import SecurityProtocol
 from pykraft.zookeeper.znodes import Controller
 from tests.migration_tools.images import broker, image_of
 from tools.benchmarks import orchestrator
+from tools.benchmarks.commits import ROOT
 from tools.benchmarks.large_listeners import Listeners
-from tools.release_history.commits import ROOT
 
 BROKERS = frozenset({1, 2, 3})
 

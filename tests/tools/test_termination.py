@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tools.release_history.commits import ROOT
+from tools.benchmarks.commits import ROOT
 
 PYTHON = f"""#!{sys.executable}
 import os, subprocess, sys

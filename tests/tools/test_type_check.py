@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tools.release_history.commits import ROOT
+from tools.benchmarks.commits import ROOT
 
 STAND_INS = {
     "tools/setup": "",

@@ -13,7 +13,7 @@ from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.znodes import ZnodeError
-from tools.public_api.samples import in_memory_zookeeper, run
+from tests.support.in_process import in_memory_zookeeper, run
 
 from .fixture_trees import TREES, tree, tree_path
 from .harness import Harness, create_sequential

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pykraft.lab import jars
+from tools.benchmarks.commits import unpack
 from tools.benchmarks.compare import progress, work_folder
-from tools.release_history.commits import unpack
 
 ROOT: Final = Path(__file__).parents[2]
 NOW: Final = "now"

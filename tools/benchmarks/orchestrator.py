@@ -31,26 +31,22 @@ from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.protocol.api import ApiKey
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
 from tools.benchmarks import large_tree, tree
+from tools.benchmarks.commits import ROOT, unpack
 from tools.benchmarks.compare import CACHE, Figure, progress, report, work_folder
 from tools.benchmarks.large_cluster import LargeCluster, migrated
 from tools.benchmarks.large_listeners import Listeners
 from tools.benchmarks.large_tree import Size
-from tools.release_history.commits import ROOT, unpack
 
-BASELINE: Final = "f14c3a7a"
-"""The earlier commit whose CPU time and memory this checkout is compared with by default."""
-PROCESSOR_RATIO_MAX: Final = 0.4
-MEMORY_RATIO_MAX: Final = 1 / 3
 PARTS: Final = ("poll", "rehearsal")
 
 
 class Command:
     """Measures the CPU time and memory of a `pykraft migration` command in each of several source trees."""
 
-    def __init__(self, name: str, trees: Mapping[str, Path], memory_ratio_max: float | None = None) -> None:
+    def __init__(self, name: str, trees: Mapping[str, Path]) -> None:
         self._name, self._trees = name, trees
-        self.processor = Figure(f"{name}, processor time", "s", PROCESSOR_RATIO_MAX, baseline="before")
-        self.memory = Figure(f"{name}, peak memory", "MB", memory_ratio_max, baseline="before")
+        self.processor = Figure(f"{name}, processor time", "s", baseline="before")
+        self.memory = Figure(f"{name}, peak memory", "MB", baseline="before")
 
     def measure(self, folder: Path, arguments: Sequence[str], problem: Callable[[], str] = lambda: "") -> None:
         """Run `pykraft migration ARGUMENTS` in `folder` from each source tree, and record its CPU time and memory.
@@ -142,7 +138,7 @@ def _unhealthy_brokers(listeners: Listeners) -> str:
 
 
 def _measure_poll(trees: Mapping[str, Path], size: Size, runs: int) -> list[Figure]:
-    poll = Command("a rollback's poll", trees, MEMORY_RATIO_MAX)
+    poll = Command("a rollback's poll", trees)
     jars.ensure(jars.DEFAULT_VERSION, progress)
     data = large_tree.cached_zookeeper(CACHE, size, jars.DEFAULT_VERSION)
     with (
@@ -169,7 +165,7 @@ def main() -> int:
     options = argparse.ArgumentParser(description=__doc__)
     option = options.add_argument
     option("--part", choices=PARTS, help="measure one part only")
-    option("--commit", default=BASELINE, help="the commit to compare with (%(default)s)")
+    option("--commit", default="HEAD", help="the commit to compare the working tree with (%(default)s)")
     option("--brokers", type=int, default=100, metavar="N", help="(100)")
     option("--topics", type=int, default=3_000, metavar="N", help="topics of three partitions (3000)")
     option("--runs", type=int, default=1, metavar="N", help="runs of each commit, alternating (1)")

@@ -29,7 +29,6 @@ def outputs() -> Iterator[Output]:
         finding_codes,
         log_lines,
         migration_differences,
-        releases,
         supported,
     )
     from tools.manual import conformance_matrix
@@ -42,7 +41,6 @@ def outputs() -> Iterator[Output]:
         finding_codes.PAGE: finding_codes.render,
         log_lines.PAGE: log_lines.render,
         migration_differences.PAGE: migration_differences.render,
-        releases.PAGE: releases.render,
         supported.PAGE: supported.render,
         **fault_tables.PAGES,
     }

@@ -36,7 +36,6 @@ SEARCH_BOOSTS: Final = {
     "CONTRIBUTING.md": 0.3,
     "internals": 0.3,
     "CHANGELOG.md": 0.1,
-    "earlier-changes.md": 0.1,
     "conformance": 0.01,
 }
 """The weight in the site's search ranking, by top-level directory or page. Other pages get GUIDE_BOOST."""
@@ -147,12 +146,12 @@ PYTHON_PAGES: Final = {
         [f"{module.__name__}.{name}" for module in (api, message, fields, layout) for name in module.__all__],
     ),
 }
-"""The pages of the Python API reference, by file name. They cover the public API of docs/reference/stability.md."""
+"""The pages of the Python API reference, by file name. They cover the public API of docs/stability.md."""
 _PYTHON_INTRODUCTION: Final = """# Python API
 
 These pages describe the public functions and classes. Import them from `pykraft.testing`, unless a heading names
 another module. [Protocol messages](../library.md#protocol-messages) explains the classes of Kafka's requests, responses
-and records. Some classes also show internal members: [stability](stability.md) says which are public.
+and records. Some classes also show internal members: [stability](../stability.md) says which are public.
 
 | page | content |
 |---|---|

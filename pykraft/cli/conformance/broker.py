@@ -14,7 +14,7 @@ from typing import TypeVar
 import trio
 
 from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
-from pykraft.cli.common import UsageError, alias, in_trio, say
+from pykraft.cli.common import UsageError, in_trio, say
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, output, selection
 from pykraft.common.wording import listed
 from pykraft.conformance import broker, zk_broker
@@ -54,7 +54,6 @@ def add_broker(parser: argparse.ArgumentParser) -> None:
         help="shuts the broker down where SIGTERM does not reach it, such as 'docker stop my-broker'",
     )
     option("--data", type=Path, metavar="DIR", help="directory for the broker's output and data (default: temporary)")
-    alias(parser, "--data", "--folder")
     add_run_options(parser, "B-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
     parser.set_defaults(func=in_trio(_test_broker))
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from pykraft.cli import argument_types
 from pykraft.cli.colour import Painter
-from pykraft.cli.common import UsageError, alias, json_option
+from pykraft.cli.common import UsageError, json_option
 from pykraft.conformance.case import Group, Option
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.runner import Selection, T
@@ -41,7 +41,11 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
         metavar="RELEASE",
         help="the Kafka release to match exactly, such as 3.9; adds the cases of level KAFKA",
     )
-    option("--strict", action="store_true", help="count a failed case of level SHOULD as a failure, not a warning")
+    option(
+        "--strict",
+        action="store_true",
+        help="fail instead of warning if a SHOULD case fails, or a known failure passes",
+    )
     option(
         "--timeout",
         type=seconds,
@@ -63,10 +67,6 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
         " an Apache Kafka target uses a built-in list, whose cases may also pass",
         "also print passed and skipped cases, and every failure with its requests and responses",
     )
-    alias(parser, "--case", "--run")
-    alias(parser, "--release", "--like-kafka")
-    alias(parser, "--timeout", "--patience")
-    alias(parser, "--quiet-period", "--silence")
 
 
 def add_report_options(parser: argparse.ArgumentParser, known_help: str, verbose_help: str) -> None:

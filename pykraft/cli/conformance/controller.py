@@ -10,7 +10,7 @@ from functools import partial
 import trio
 
 from pykraft.cli.cluster_common import addresses
-from pykraft.cli.common import alias, client_security, command_config_option
+from pykraft.cli.common import client_security, command_config_option
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, output, seconds, selection
 from pykraft.cli.termination import terminated_as_interrupted
 from pykraft.conformance.controller import groups
@@ -53,7 +53,6 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         " controller's listener does not offer",
     )
     # These abbreviations stay valid although --bootstrap-server begins alike.
-    alias(parser, "--bootstrap-controller", *("--bootstrap-"[:end] for end in range(3, 13)))
     command_config_option(parser)
     option("--cluster-id", metavar="ID", help="the cluster id; needed before 3.7, where controllers do not report it")
     option("--disruptive", action="store_true", help="also run the cases that force a quorum election")
@@ -73,7 +72,6 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         metavar="NUMBER",
         help=f"seed of the generated histories, C-GEN; another seed sends other requests (default: {HISTORY_SEED})",
     )
-    alias(parser, "--session-timeout", "--se")  # This abbreviation stays valid although --seed begins alike.
     option(
         "--restart-command",
         metavar="COMMAND",

@@ -10,7 +10,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option, until_option
 from pykraft.cli.progress import Bar
 from pykraft.common.terminal import one_line
@@ -39,7 +39,6 @@ def add_bisect(parser: argparse.ArgumentParser) -> None:
         "--from", dest="first", metavar="OFFSET|TIME", help="start at this offset or time (default: the log's start)"
     )
     until_option(parser)
-    alias(parser, "--until", "--to")
     parser.add_argument("-v", "--verbose", action="store_true", help="show the output of COMMAND")
     skip_unknown_option(parser)
     json_option(parser, 'print {"offset", "records", "timestamp_ms", "topic"}')

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import LOG_HELP, log_path, paths, quorum_options
 from pykraft.cli.pipes import only_prints
 from pykraft.cli.progress import Bar
@@ -46,7 +46,6 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
         help=f"match kafka-dump-log of this Kafka release exactly (default: {DEFAULT_RELEASE}, but newer records are"
         " decoded too)",
     )
-    alias(parser, "--release", "--kafka")
     parser.set_defaults(func=only_prints(run_dump))
 
 

@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import re
-from pathlib import Path
-from typing import Final
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option
-from pykraft.cli.log.common import log_argument, log_path
+from pykraft.cli.common import CHECK_FAILED, DONE, json_option
+from pykraft.cli.log.common import log_argument
 from pykraft.log_tools.explain import batch_bytes, explain
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.reader import StoredLog
-
-_OFFSET: Final = re.compile(r"[-+]?[0-9]{1,30}")
 
 
 def add_explain(parser: argparse.ArgumentParser) -> None:
@@ -25,17 +20,16 @@ def add_explain(parser: argparse.ArgumentParser) -> None:
         "Exit code: 0 success, 1 the batch is corrupt, 2 error."
     )
     log_argument(parser)
-    parser.add_argument("offset", metavar="OFFSET", help="offset of any record in the batch")
+    parser.add_argument("offset", type=int, metavar="OFFSET", help="offset of any record in the batch")
     json_option(parser, 'print {"position", "bytes", "field", "value"} for each field')
     parser.set_defaults(func=run_explain)
 
 
 def run_explain(options: argparse.Namespace) -> int:
     """Print the fields of the batch, as far as they can be decoded."""
-    root, offset = _log_and_offset(options.log, options.offset)
-    log = StoredLog.at(root)
+    log = StoredLog.at(options.log)
     files = list(log.segments) if log.root.is_dir() else [log.root]
-    path, position, data = batch_bytes(files, offset)
+    path, position, data = batch_bytes(files, options.offset)
     if not options.json:
         print(f"{path}, batch at byte {position}, {len(data)} bytes")
     code = DONE
@@ -49,12 +43,3 @@ def run_explain(options: argparse.Namespace) -> int:
             shown = part.data.hex() if len(part.data) <= 16 else part.data[:14].hex() + "…"
             print(f"{at:>9}  {shown:<33}{'  ' * part.depth}{part.name}{' ' if part.value else ''}{part.value}")
     return code
-
-
-def _log_and_offset(first: Path, second: str) -> tuple[Path, int]:
-    """Return the log's path and the offset from two arguments, which may be in either order. Raises UsageError."""
-    if _OFFSET.fullmatch(str(first)) and (not _OFFSET.fullmatch(second) or Path(second).exists()):
-        return log_path(second), int(str(first))
-    if not _OFFSET.fullmatch(second):
-        raise UsageError(f"{second!r} is not an offset: give the log, then a number such as 42")
-    return first, int(second)

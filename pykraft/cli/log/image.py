@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from pykraft.cli.colour import Painter
-from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, json_option
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
 from pykraft.cli.pipes import only_prints
 from pykraft.cli.progress import Bar
@@ -42,10 +42,8 @@ def add_image(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="if the log is corrupt or its beginning is missing, print the state that can be read instead of failing",
     )
-    alias(parser, "--salvage", "--s")  # Otherwise ambiguous with --skip-unknown.
     skip_unknown_option(parser)
     parser.add_argument("--compact", action="store_true", help="print the JSON on one line")
-    alias(parser, "--compact", "--c", "--co", "--com")  # Otherwise ambiguous with --command-config.
     parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
     parser.set_defaults(func=only_prints(run_image))
 

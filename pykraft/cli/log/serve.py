@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from pykraft.cli.common import DONE, UsageError, alias, host_port, in_trio, set_up_logging
+from pykraft.cli.common import DONE, UsageError, host_port, in_trio, set_up_logging
 from pykraft.cli.log.common import log_argument, skip_unknown_option, until_option
 from pykraft.cli.log.edit import mapping_options
 
@@ -74,10 +74,6 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
     option("--faults", type=Path, metavar="FILE", help="inject the faults of this TOML file into the brokers' requests")
     option("--journal", type=Path, metavar="FILE", help="append every request and response to this file")
     option("--ui", type=host_port, metavar="HOST:PORT", help="serve a web page with the released log and the requests")
-    alias(parser, "--cluster-id", "--c")  # Other options would make these abbreviations ambiguous.
-    alias(parser, "--until", "--u")
-    for each in ("--p", "--pa"):
-        alias(parser, "--pace", each)
     parser.set_defaults(func=in_trio(run_serve))
 
 

@@ -19,7 +19,6 @@ SUBCOMMANDS: Final = {
     "rehearse": ("migration.rehearse:add_rehearse", "rehearse the migration on a local copy of the cluster's metadata"),
     "run": ("migration.run:add_run", "migrate the cluster of a plan, with rolling restarts"),
     "rollback": ("migration.run:add_rollback", "roll a migration back to ZooKeeper, unless it is finalized"),
-    "back": ("migration.run:add_back", "the same as rollback"),
     "agent": (
         "migration.agent:add_agent",
         "run on each node's host, so that the migration needs no ssh from a central machine",

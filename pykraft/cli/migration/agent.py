@@ -7,7 +7,7 @@ import json
 import signal
 from pathlib import Path
 
-from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, alias, in_trio, json_option
+from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, in_trio, json_option
 from pykraft.cli.migration.terminal import interruptible, say_with_time
 from pykraft.migration_tools.orchestrator.agents import AgentsCluster, run_agent
 from pykraft.migration_tools.orchestrator.plan import read_plan
@@ -27,7 +27,6 @@ def add_agent(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--node-id", type=int, required=True, metavar="ID", help="the broker or controller on this host"
     )
-    alias(parser, "--node-id", "--node")
     json_option(parser, "print each progress message as a JSON object on stdout")
     parser.set_defaults(func=in_trio(_agent))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from pykraft.cli.cluster_common import zookeeper, zookeeper_option
-from pykraft.cli.common import DONE, alias, in_trio, json_option
+from pykraft.cli.common import DONE, in_trio, json_option
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.properties import Properties
 from pykraft.migration_tools.orchestrator.controller_files import LOG_DIRECTORY, Quorum
@@ -51,7 +51,6 @@ def add_plan(parser: argparse.ArgumentParser) -> None:
         metavar="ID@HOST[:PORT],…",
         help=f"the new KRaft controllers (default port: {CONTROLLER_PORT})",
     )
-    alias(parser, "--voters", "--controllers")
     parser.add_argument(
         "--properties",
         type=Path,

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 import trio
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, alias, say, table
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, say, table
 from pykraft.cli.migration.run import add_run_options, result_json
 from pykraft.cli.migration.terminal import say_with_time
 from pykraft.common.documents import read_json
@@ -48,7 +48,6 @@ def add_rehearse(parser: argparse.ArgumentParser) -> None:
         help="run Apache Kafka brokers and controllers of this release, 0.5 GB of memory each (default: simulated"
         " brokers and pykraft controllers)",
     )
-    alias(parser, "--release", "--kafka")
     parser.add_argument("--pykraft", action="store_true", help="with --release: use pykraft controllers")
     parser.add_argument(
         "--like-kafka",

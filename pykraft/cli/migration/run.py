@@ -91,7 +91,7 @@ def add_rollback(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Roll back a migration that is not finalized: restart the brokers in migration mode, stop the KRaft"
         " controllers, let a broker become the controller again, and restart the brokers in ZooKeeper mode."
-        " Afterwards, `pykraft migration run` begins a new attempt. `rollback` and `back` are the same command."
+        " Afterwards, `pykraft migration run` begins a new attempt."
     )
     parser.epilog = (
         f"example: {parser.prog} PLAN.toml --approve never\n"
@@ -99,9 +99,6 @@ def add_rollback(parser: argparse.ArgumentParser) -> None:
     )
     _add_shared(parser, None)
     parser.set_defaults(until=ROLLBACK_GOAL)
-
-
-add_back = add_rollback
 
 
 async def _run(options: argparse.Namespace) -> int:

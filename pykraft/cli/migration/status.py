@@ -19,7 +19,7 @@ from pykraft.cli.cluster_common import (
     zookeeper,
     zookeeper_option,
 )
-from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, alias, client_security, in_trio, json_option, say
+from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, client_security, in_trio, json_option, say
 from pykraft.migration_tools.findings import Acceptances, Severity, shortened
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.status import (
@@ -48,7 +48,6 @@ def _add_shared(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--broker-list", type=node_ids, default=frozenset(), metavar="ID,…", help="brokers that must be registered"
     )
-    alias(parser, "--broker-list", "--brokers")
     parser.add_argument(
         "--max-lag",
         type=int,
@@ -86,7 +85,6 @@ def add_wait(parser: argparse.ArgumentParser) -> None:
         "Exit code: 0 done, 1 timed out, 2 error."
     )
     parser.add_argument("--until", required=True, choices=STAGES, metavar="STAGE", help=" | ".join(STAGES))
-    alias(parser, "--until", "--stage")
     parser.add_argument(
         "--timeout",
         type=seconds,

@@ -209,7 +209,10 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @property
     def locates_damage(self) -> bool:
-        """Whether this replica's survey data is detailed enough to distinguish disk damage from a crash's effects."""
+        """Whether this replica's survey data is detailed enough to distinguish disk damage from a crash's effects.
+
+        Surveys that were stored up to pykraft 0.7.0 are not.
+        """
         return self.removed_segments is not None
 
     @property

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from typing import Final, TypeAlias
 
 from pykraft.protocol.codec.source import Function, Module, default_source
-from pykraft.protocol.layout import FIXED, Field, field_is_flexible, positional, tagged, untagged
+from pykraft.protocol.layout import FIXED, Field, field_is_flexible, layout, tagged, untagged
 from pykraft.protocol.structs import AnyStruct, TopStruct
 
 # A format character and the variable for the value.
@@ -83,7 +83,7 @@ class Reader(Function):
         The fast path is taken only for data without tagged fields.
         """
         fields = untagged(cls, self.version)
-        if fields != positional(cls)[: len(fields)] or any(
+        if tuple(fields) != layout(cls)[: len(fields)] or any(
             field.is_array or field.kind not in FIXED for field in fields
         ):
             return
@@ -128,7 +128,7 @@ class Reader(Function):
         self.flush()
         arguments = [
             _variable(field.attr, depth) if field in present or field in known else default_source(field)
-            for field in positional(cls)
+            for field in layout(cls)
         ]
         if self.flexible:
             arguments.append(_variable("tags", depth))

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from pykraft.protocol.codec.source import beside_the_line, default_source
-from pykraft.protocol.layout import FIXED, Field, positional, untagged
+from pykraft.protocol.layout import FIXED, Field, layout, untagged
 from pykraft.protocol.shapes import Part, Shape, Shaped, sized
 from pykraft.protocol.structs import AnyStruct
 
@@ -84,7 +84,7 @@ def reader(shaped: Shaped) -> str:
         columns.setdefault(byte, []).append(f"run[{at}::{shaped.size}]")
     same = "".join(f" and {' == '.join(places)} == {bytes((byte,))!r} * n" for byte, places in columns.items())
     read = {part.field.attr: _read(part) for part in shaped.parts}
-    arguments = ", ".join(read.get(field.attr) or default_source(field) for field in positional(shaped.cls))
+    arguments = ", ".join(read.get(field.attr) or default_source(field) for field in layout(shaped.cls))
     made = f"{shaped.cls.__name__}({arguments})"
     # A loop: before Python 3.12 a comprehension is a call, which costs an array of ten a twentieth of its time.
     return f"""\

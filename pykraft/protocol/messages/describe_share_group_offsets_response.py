@@ -3,12 +3,11 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 
-class DescribeShareGroupOffsetsResponsePartition(Struct, metaclass=AcceptsFormerOrder):
+class DescribeShareGroupOffsetsResponsePartition(Struct):
     partition_index: int = 0
     start_offset: int = 0
     leader_epoch: int = 0
@@ -16,8 +15,6 @@ class DescribeShareGroupOffsetsResponsePartition(Struct, metaclass=AcceptsFormer
     error_code: int = 0
     error_message: str | None = None
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("partition_index", "start_offset", "leader_epoch", "error_code", "error_message", "unknown_tagged_fields")
 
     WIRE = """
         partitionIndex int32 0+

@@ -3,12 +3,11 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 
-class PartitionResult(Struct, metaclass=AcceptsFormerOrder):
+class PartitionResult(Struct):
     partition: int = 0
     error_code: int = 0
     error_message: str | None = None
@@ -17,8 +16,6 @@ class PartitionResult(Struct, metaclass=AcceptsFormerOrder):
     start_offset: int = 0
     delivery_complete_count: int = -1
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("partition", "error_code", "error_message", "state_epoch", "start_offset", "unknown_tagged_fields")
 
     WIRE = """
         partition int32 0+

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -48,7 +47,7 @@ class AcknowledgeTopic(Struct):
     """
 
 
-class ShareAcknowledgeRequestData(RequestMessage["ShareAcknowledgeRequestData", "ShareAcknowledgeResponseData"], metaclass=AcceptsFormerOrder):
+class ShareAcknowledgeRequestData(RequestMessage["ShareAcknowledgeRequestData", "ShareAcknowledgeResponseData"]):
     API_KEY = 79
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0
@@ -59,8 +58,6 @@ class ShareAcknowledgeRequestData(RequestMessage["ShareAcknowledgeRequestData", 
     is_renew_ack: bool = False
     topics: list[AcknowledgeTopic] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("group_id", "member_id", "share_session_epoch", "topics", "unknown_tagged_fields")
 
     WIRE = """
         groupId string 0+ null=0+

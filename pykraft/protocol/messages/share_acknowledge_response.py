@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import msgspec
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -62,7 +61,7 @@ class NodeEndpoint(Struct):
     """
 
 
-class ShareAcknowledgeResponseData(Message, metaclass=AcceptsFormerOrder):
+class ShareAcknowledgeResponseData(Message):
     API_KEY = 79
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0
@@ -74,8 +73,6 @@ class ShareAcknowledgeResponseData(Message, metaclass=AcceptsFormerOrder):
     responses: list[ShareAcknowledgeTopicResponse] = []
     node_endpoints: list[NodeEndpoint] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("throttle_time_ms", "error_code", "error_message", "responses", "node_endpoints", "unknown_tagged_fields")
 
     WIRE = """
         throttleTimeMs int32 0+ ignorable

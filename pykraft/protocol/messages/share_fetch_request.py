@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -61,7 +60,7 @@ class ForgottenTopic(Struct):
     """
 
 
-class ShareFetchRequestData(RequestMessage["ShareFetchRequestData", "ShareFetchResponseData"], metaclass=AcceptsFormerOrder):
+class ShareFetchRequestData(RequestMessage["ShareFetchRequestData", "ShareFetchResponseData"]):
     API_KEY = 78
     MAX_VERSION = 2
     FLEXIBLE_FROM = 0
@@ -79,8 +78,6 @@ class ShareFetchRequestData(RequestMessage["ShareFetchRequestData", "ShareFetchR
     topics: list[FetchTopic] = []
     forgotten_topics_data: list[ForgottenTopic] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("group_id", "member_id", "share_session_epoch", "max_wait_ms", "min_bytes", "max_bytes", "max_records", "batch_size", "topics", "forgotten_topics_data", "unknown_tagged_fields")
 
     WIRE = """
         groupId string 0+ null=0+

@@ -6,7 +6,6 @@ from __future__ import annotations
 import msgspec
 
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
-from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 
 class Endpoint(Struct):
@@ -132,19 +131,6 @@ class TopologyDescriptionGlobalStore(Struct):
     WIRE = """
         source TopologyDescriptionNode 1+
         processor TopologyDescriptionNode 1+
-    """
-
-
-class TopicPartitions(Struct):
-    topic_id: Uuid = ZERO_UUID
-    topic_name: str = ""
-    partitions: list[int] = []
-    unknown_tagged_fields: UnknownTaggedFields = ()
-
-    WIRE = """
-        topicId uuid 0+
-        topicName string 0+
-        partitions []int32 0+
     """
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import msgspec
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 
 
@@ -66,7 +65,7 @@ class EndpointToPartitions(Struct):
     """
 
 
-class StreamsGroupHeartbeatResponseData(Message, metaclass=AcceptsFormerOrder):
+class StreamsGroupHeartbeatResponseData(Message):
     API_KEY = 88
     MAX_VERSION = 1
     FLEXIBLE_FROM = 0
@@ -88,8 +87,6 @@ class StreamsGroupHeartbeatResponseData(Message, metaclass=AcceptsFormerOrder):
     endpoint_information_epoch: int = 0
     partitions_by_user_endpoint: list[EndpointToPartitions] | None = None
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("throttle_time_ms", "error_code", "error_message", "member_id", "member_epoch", "heartbeat_interval_ms", "acceptable_recovery_lag_legacy", "task_offset_interval_ms", "status", "active_tasks", "standby_tasks", "warmup_tasks", "endpoint_information_epoch", "partitions_by_user_endpoint", "unknown_tagged_fields")
 
     WIRE = """
         throttleTimeMs int32 0+

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -28,13 +27,11 @@ class TxnOffsetCommitRequestPartition(Struct):
     """
 
 
-class TxnOffsetCommitRequestTopic(Struct, metaclass=AcceptsFormerOrder):
+class TxnOffsetCommitRequestTopic(Struct):
     name: str = ""
     topic_id: Uuid = ZERO_UUID
     partitions: list[TxnOffsetCommitRequestPartition] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("name", "partitions", "unknown_tagged_fields")
 
     WIRE = """
         name string 0-5

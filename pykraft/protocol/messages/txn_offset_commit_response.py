@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import Message, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -19,13 +18,11 @@ class TxnOffsetCommitResponsePartition(Struct):
     """
 
 
-class TxnOffsetCommitResponseTopic(Struct, metaclass=AcceptsFormerOrder):
+class TxnOffsetCommitResponseTopic(Struct):
     name: str = ""
     topic_id: Uuid = ZERO_UUID
     partitions: list[TxnOffsetCommitResponsePartition] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("name", "partitions", "unknown_tagged_fields")
 
     WIRE = """
         name string 0-5

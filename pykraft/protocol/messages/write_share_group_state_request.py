@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pykraft.protocol.former_order import AcceptsFormerOrder
 from pykraft.protocol.message import RequestMessage, Struct, UnknownTaggedFields
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
@@ -28,7 +27,7 @@ class StateBatch(Struct):
     """
 
 
-class PartitionData(Struct, metaclass=AcceptsFormerOrder):
+class PartitionData(Struct):
     partition: int = 0
     state_epoch: int = 0
     leader_epoch: int = 0
@@ -36,8 +35,6 @@ class PartitionData(Struct, metaclass=AcceptsFormerOrder):
     delivery_complete_count: int = -1
     state_batches: list[StateBatch] = []
     unknown_tagged_fields: UnknownTaggedFields = ()
-
-    FORMER_ORDER = ("partition", "state_epoch", "leader_epoch", "start_offset", "state_batches", "unknown_tagged_fields")
 
     WIRE = """
         partition int32 0+

@@ -117,8 +117,6 @@ class Route:
 
         `in_path` has the path parameters. Raises FaultError.
         """
-        if self.method == "GET" and not self.fields and not self.is_open:
-            return self.arguments(), {}  # Clients may send `wait_s` to such routes, where it has no effect.
         body = {} if request.body is None else request.body
         if not isinstance(body, Mapping):
             raise FaultError("the body must be an object")

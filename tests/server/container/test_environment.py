@@ -92,7 +92,7 @@ def test_the_default_cluster_id_is_not_used_for_a_migration_or_a_formatted_direc
 def test_command_line_options_override_variables_which_override_the_properties_file(start, tmp_path):
     mount(tmp_path / "mnt/shared/config/server.properties", "num.partitions=2\nnode.id=2\nmax.connections=2\n")
     config, settings = start(
-        {"KAFKA_NUM_PARTITIONS": "3", "KAFKA_NODE_ID": "3", "CLUSTER_ID": "a"}, "--node-id=4", "--c=b"
+        {"KAFKA_NUM_PARTITIONS": "3", "KAFKA_NODE_ID": "3", "CLUSTER_ID": "a"}, "--node-id=4", "--cluster-id=b"
     )
     assert (config.max_connections, config.num_partitions, config.node_id, settings.cluster_id) == (2, 3, 4, "b")
     assert (settings.host, settings.port) == ("0.0.0.0", 9093)

@@ -233,7 +233,7 @@ def test_a_3_8_controller_elects_an_unclean_leader_except_in_like_kafka_mode(lik
 
 def test_the_like_kafka_option_applies_to_every_controller_of_a_quorum(tmp_path):
     options = parse(
-        ["controller", "--like-kafka", "--controllers", "2", "--li", "127.0.0.1:0", "--data", str(tmp_path)]
+        ["controller", "--like-kafka", "--controllers", "2", "--listen", "127.0.0.1:0", "--data", str(tmp_path)]
     )
     assert [config.like_kafka for _, config in quorum_of(options, *configure(options, {}))] == [True, True]
     with quorum(1, like_kafka=True) as q:

@@ -1,4 +1,4 @@
-"""Tests migrating unusual but valid values, and values that an earlier release wrote incorrectly."""
+"""Tests migrating unusual but valid values, and stored znodes whose values are wrongly encoded."""
 
 import json
 from random import Random

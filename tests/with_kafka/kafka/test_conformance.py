@@ -19,8 +19,8 @@ SHORT: Final = ("C-FRM", "C-REG", "C-SNP", "C-CFG")
 def test_kafkas_controller_passes_the_conformance_cases(lab: Lab, tmp_path: Path) -> None:
     controller = lab.kraft_controller(3000, new_cluster_id())
     path = tmp_path / "report.json"
-    command = ["conformance", "controller", "--bootstrap-controller", controller.address, "--like-kafka", lab.version]
-    chosen = [word for group in SHORT for word in ("--run", group)]
+    command = ["conformance", "controller", "--bootstrap-controller", controller.address, "--release", lab.version]
+    chosen = [word for group in SHORT for word in ("--case", group)]
     assert main.main([*command, "--strict", "--disruptive", *chosen, "--report", str(path)]) == 0
     report = load(path)
     assert (report.target.name, report.target.version) == ("kafka", "3.9")

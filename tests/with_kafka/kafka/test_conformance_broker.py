@@ -38,9 +38,9 @@ def passes(
     cases: Sequence[str], options: Sequence[str], command: Sequence[str], output: pytest.CaptureFixture[str]
 ) -> None:
     """Run `pykraft conformance broker` on the broker that `command` starts, and assert that `cases` pass."""
-    chosen = [word for case in cases for word in ("--run", case)]
+    chosen = [word for case in cases for word in ("--case", case)]
     # A loaded machine may need more than the default timeout.
-    base_arguments = "conformance", "broker", "--strict", "--patience", "60", "--json"
+    base_arguments = "conformance", "broker", "--strict", "--timeout", "60", "--json"
     code = main.main([*base_arguments, *chosen, *options, "--", *command])
     found = json.loads(output.readouterr().out)["cases"]
     assert [(each["id"], each["expected"], each["got"]) for each in found if each["verdict"] != "pass"] == []
@@ -52,13 +52,13 @@ def passes(
 def test_kafkas_kraft_broker_passes_the_conformance_cases(
     command: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    passes(CASES, ["--like-kafka", VERSION], command, capsys)
+    passes(CASES, ["--release", VERSION], command, capsys)
 
 
 def test_kafkas_zookeeper_mode_broker_passes_the_conformance_cases(
     lab: Lab, command: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    passes(ZK_CASES, ["--like-kafka", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address], command, capsys)
+    passes(ZK_CASES, ["--release", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address], command, capsys)
 
 
 @pytest.mark.nightly
@@ -71,5 +71,5 @@ def test_the_conformance_suite_detects_the_release_of_a_zookeeper_mode_broker(la
 @pytest.mark.nightly
 def test_kafkas_zookeeper_mode_broker_passes_with_other_topic_defaults(lab, command, capsys):
     overrides = [word for setting in OTHER_TOPIC_DEFAULTS for word in ("--override", setting)]
-    options = ["--like-kafka", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address]
+    options = ["--release", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address]
     passes(ZK_CASES, options, [*command, *overrides], capsys)

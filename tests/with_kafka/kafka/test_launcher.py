@@ -108,13 +108,14 @@ def test_the_launched_controller_has_kafkas_metrics_and_exit_code(tmp_path, laun
         until(lambda: not is_open(node.port), "the controller has ended with its JVM", deadline_s=TIMEOUT_S)
 
 
-def test_the_launcher_jar_from_pykraft_0_6_0_starts_the_current_controller(tmp_path, agent, monkeypatch):
+@pytest.mark.parametrize("sample", ["1", "2"])
+def test_a_stored_launcher_jar_starts_the_current_controller(tmp_path, agent, monkeypatch, sample):
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     with Lab(tmp_path) as lab:
         node = lab.kraft_controller(3000, "", start=False)
         lab.format(node, new_cluster_id(), jars.release(jars.DEFAULT_VERSION))
         script = Script(node, agent)
-        process = script.start(Path(__file__).parents[2] / "data/released/237abe30/launcher.jar")
+        process = script.start(Path(__file__).parents[2] / f"data/stored/launcher/{sample}/launcher.jar")
         script.wait(ACTIVE, "1")
         process.stop(TIMEOUT_S)
         assert process.has_logged(IS_PYKRAFT)

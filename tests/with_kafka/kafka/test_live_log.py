@@ -15,7 +15,7 @@ SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": 300}
 
 
 def snapshots_of(node):
-    return [each for each in pykraft.open_log(node.folder / "data").checkpoints if each.end.offset]
+    return [each for each in pykraft.open_log(node.folder / "data").reader.checkpoints if each.end.offset]
 
 
 @pytest.mark.nightly
@@ -61,7 +61,12 @@ def test_log_fetch_copies_a_log_whose_start_was_deleted_and_needs_only_cluster_a
         until(lambda: not first.path.exists(), "the first snapshot is deleted")
         assert main(["log", "fetch", "--bootstrap-controller", node.address, "--to", str(tmp_path / "copy")]) == 0
         copy = pykraft.open_log(tmp_path / "copy")
-        assert first.end.offset < copy.start_offset == copy.checkpoints[0].end.offset < copy.checkpoints[1].end.offset
+        assert (
+            first.end.offset
+            < copy.reader.start_offset
+            == copy.reader.checkpoints[0].end.offset
+            < copy.reader.checkpoints[1].end.offset
+        )
         assert len(copy.image().client_quotas) == 1
         assert main(["log", "compare", str(tmp_path / "copy"), str(node.folder / "data")]) == 0
         require_only_cluster_action(node.address, capsys)

@@ -139,7 +139,7 @@ def observations(target):
 
     def note(fault, seen):
         nonlocal mark
-        records = [each for each in pykraft.open_log(target.data_directory).records() if each.offset >= mark]
+        records = [each for each in pykraft.open_log(target.data_directory).reader.records() if each.offset >= mark]
         mark = records[-1].offset + 1
         found[fault] = {type(each.message).__name__ for each in records} - {"NoOpRecord"}, seen
 

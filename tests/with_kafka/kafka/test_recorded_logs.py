@@ -89,7 +89,7 @@ def test_diagnose_names_an_unclean_election_after_kafka_has_trimmed_the_log(lab)
     trimmed = open_log(node.folder / "data")
     (election,) = (each for each in trimmed.diagnose() if each.kind == "unclean-election")
     assert election.topic == "orders"
-    assert 0 < trimmed.start_offset < election.offset < later
+    assert 0 < trimmed.reader.start_offset < election.offset < later
 
 
 def run_recipe(log, folder, *, starts_at_end, release="4.1.2"):

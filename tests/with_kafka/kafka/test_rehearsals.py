@@ -23,7 +23,7 @@ STEP_TIMEOUT = "--timeout", "900"
     ("partitions", "options"),
     [
         pytest.param(100_000, (), id="simulated"),
-        pytest.param(2_000, ("--kafka", "3.9.1"), id="real"),
+        pytest.param(2_000, ("--release", "3.9.1"), id="real"),
     ],
 )
 def test_the_rehearsal_of_a_large_cluster_reaches_the_last_stage(

@@ -222,7 +222,7 @@ class Command:
         return code, stage["state"], stage["detail"]
 
     def wait_stage(self, name: str) -> None:
-        code, printed = self("migration", "wait", "--stage", name, "--timeout", str(DEADLINE_S), *self.nodes)
+        code, printed = self("migration", "wait", "--until", name, "--timeout", str(DEADLINE_S), *self.nodes)
         assert code == 0, printed
 
 
@@ -428,7 +428,7 @@ def test_status_works_with_apache_kafkas_own_controller(lab: Lab, capsys: pytest
 
     until(is_blocked, "the controller is active and waits for the broker")  # It listens before it is active.
     lab.zk_broker(0, zookeeper.address, controllers=f"{CONTROLLER_ID}@{controller.address}")
-    assert main.main(["migration", "wait", "--stage", "dual-write", "--timeout", str(DEADLINE_S), *nodes]) == 0
+    assert main.main(["migration", "wait", "--until", "dual-write", "--timeout", str(DEADLINE_S), *nodes]) == 0
     with AdminShell(lab.folder, lab.nodes["broker-0"].address) as shell:
         shell.call("create_topics", topics=[{"name": "seen", "partitions": 3, "replication_factor": 1}])
     assert main.main(["zk", "diff", *nodes]) == 0

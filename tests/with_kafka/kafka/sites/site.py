@@ -149,11 +149,6 @@ class Site:
         if not self._is_out and not self.client.can_write(LEADER_CHANGE_S):
             self.outages.append(host)
 
-    def expect_outage(self):
-        """Clear `outages`, and record no further write outage until all partitions have accepted writes again."""
-        self.outages.clear()
-        self._is_out = True
-
     def write_plans(self, operator):
         lines = [
             f'zookeeper = "{self._settings.address(ZOOKEEPER)}"',
