@@ -139,8 +139,9 @@ def _unchecked(brokers: Sequence[int]) -> Finding:
         " a SCRAM user. In KRaft mode, such a broker can delete a recreated topic's messages, or reject SCRAM logins",
         "restart each of these brokers once more in migration mode, so that it discards that log. Restart one broker at"
         f" a time, and only while no partition is under-replicated. {WHEN_DISCARDING_LOGS}. If a later snapshot or"
-        " trimming of the controller's log brings this finding back after those restarts, accept its id, but first"
-        " repair any finding about SCRAM credentials, which that id accepts too",
+        " trimming of the controller's log brings this finding back after those restarts, give the status"
+        f" `--accept {UNCHECKED_ID}`, or add that id to the plan's `accept`. First repair any finding about SCRAM"
+        " credentials, which that id accepts too",
         UNCHECKED_ID,
     )
 

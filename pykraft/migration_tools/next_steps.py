@@ -16,7 +16,7 @@ Steps = tuple[str, ...]
 
 BEFORE_BROKER_RESTART: Final = "only if its partitions keep min.insync.replicas in-sync replicas without it"
 BEFORE_FAILOVER: Final = (
-    "Before a restart of Kafka's controller, run `pykraft migration status --max-lag 0`, and make the repairs of its"
+    "Before a restart of Kafka's controller, run `pykraft migration status`, and make the repairs of its"
     " findings replayed-log, acl-with-slash and client-metrics and of the znodes that it names: otherwise the restart"
     " can delete messages, erase SCRAM credentials or end dual write. Also run `pykraft zk diff` before and after the"
     " restart, since the next active controller overwrites what other programs wrote to ZooKeeper"
@@ -40,7 +40,7 @@ IF_WRITES_ARE_REJECTED: Final = (
 )
 _PROVE_DUAL_WRITE: Final = (
     "before each restart, prove that dual write works: set a topic's config to a new value, and go on only if"
-    " `pykraft migration status --max-lag 0` for this cluster then says `on track`"
+    " `pykraft migration status` for this cluster then says `on track`"
 )
 
 

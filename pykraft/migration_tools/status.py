@@ -32,10 +32,13 @@ QUORUM_LAG_MAX: Final = 100
 """Records that a voter may lag behind and still count as caught up: some are always in flight."""
 
 DUAL_WRITE_LAG_MAX: Final = 1_000
-"""Records that ZooKeeper may lag behind the log before dual writes count as blocked."""
+"""Records that ZooKeeper may lag behind the log before a poll of `migration run` or `wait` counts it as blocked."""
 
 STANDSTILL_S: Final = 30.0
 """Dual write counts as stalled if ZooKeeper has lacked a change this long while /migration has not moved."""
+
+CLOSED_ZNODES_ID: Final = finding_id(Code.NOT_COMPARED, "znodes")
+"""The id with which an operator accepts a verdict that leaves out the znodes which the command may not read."""
 
 UNKNOWN_EPOCH: Final = -1
 _AFTER_EVERY_RECORD: Final = refused_logs.EpochStart(sys.maxsize, sys.maxsize, sys.maxsize)
@@ -190,6 +193,8 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The znodes that a comparison of all znodes has found to differ from the log."""
     closed_znodes: Sequence[str] = ()
     """The znodes that could not be compared with the log, because ZooKeeper denies reading them."""
+    has_timed_out: bool = False
+    """Whether the command's time ended before it had compared ZooKeeper with the log."""
     differences_id: str = Code.ZOOKEEPER_LACKS
     """The id with which the operator accepts `differing_znodes`."""
     znode_repairs: Sequence[str] = ()
@@ -336,14 +341,14 @@ def has_taken_over(facts: StatusFacts) -> bool:
 def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
     """Return the status of every migration stage, in order.
 
-    `if_unknown` is appended to the detail of a stage whose state is unknown. Stages after a blocked stage list no
-    operator steps, since the blocker must be fixed first.
+    `if_unknown` is appended to the detail of a stage that is unknown because ZooKeeper was not read. Stages after a
+    blocked stage list no operator steps, since the blocker must be fixed first.
     """
     checks = (_quorum, _controllers, _brokers, _reassignments, _copy, _dual_write, _kraft_brokers, _finalized)
     found: list[StageStatus] = []
     for name, check in zip(StageName, checks, strict=True):
         state, detail, steps = _with_wrong_zookeeper(facts, name, check) if has_wrong_zookeeper(facts) else check(facts)
-        if state is StageState.UNKNOWN:
+        if state is StageState.UNKNOWN and facts.zookeeper is None:
             detail += if_unknown
         follows_blocked = any(each.state is StageState.BLOCKED for each in found)
         found.append(StageStatus(name, state, detail, () if follows_blocked else steps))
@@ -737,7 +742,12 @@ def _progress_of_dual_write(facts: StatusFacts) -> _Result:
             f" API{repairs}. A controller failover removes any difference that is left."
             f" {next_steps.FAILOVER}{not_compared}"
         )
-    return _done(f"controller {controller_id} writes to ZooKeeper, {facts.unwritten} records behind{not_compared}")
+    lag = f"{facts.unwritten} records behind"
+    if facts.has_timed_out:
+        return _unknown(f"ZooKeeper is {lag}, and the time ended before its znodes were compared with the log")
+    if facts.closed_znodes and not facts.accepts(CLOSED_ZNODES_ID):
+        return _unknown(f"the znodes that could be read equal the log, {lag}{not_compared} (id: {CLOSED_ZNODES_ID})")
+    return _done(f"controller {controller_id} writes to ZooKeeper, {lag}{not_compared}")
 
 
 def _znodes(paths: Sequence[str]) -> str:

@@ -5,7 +5,7 @@ config that is set to its present value. So the znodes are compared with the log
 only topics have changed, only their znodes are compared.
 
 Nor does the offset prove that ZooKeeper is up to date: Kafka's controller drops a write that ZooKeeper rejects, and
-still stores later offsets. So a status check that allows no lag compares all znodes.
+still stores later offsets. So the verdict `on track` also needs `with_all_znodes_compared`.
 """
 
 from __future__ import annotations
@@ -43,7 +43,6 @@ from pykraft.migration_tools.hazards import (
 from pykraft.migration_tools.idle_writes import IDLE_WRITES_SINCE, RECORDS_IN_FLIGHT_MAX
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.live_comparison import BusyZnodes, NoAuthTolerantClient
-from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
     STANDSTILL_S,
@@ -75,7 +74,7 @@ READ_AGAIN_AFTER_S: Final = 0.5
 """The pause before the status is read again, so that a controller can finish a claim or a write in ZooKeeper."""
 WATCH_INTERVAL_S: Final = 1.0
 WRITE_IN_FLIGHT_S: Final = 3.0
-"""How long to wait for a ZooKeeper write that may be in flight, if no lag is allowed or znodes are unreadable."""
+"""How long to wait for a ZooKeeper write that may be in flight, before a difference blocks the migration."""
 
 
 async def status_facts(
@@ -98,8 +97,7 @@ async def status_facts(
 
     Stalled dual write is detected only after the same `log` has observed /migration for STANDSTILL_S, because the
     znode's modification time is from another clock than the log's. Passing `on_watch`, which receives progress
-    messages, enables the slow checks: watching a /migration that should move, and comparing all znodes if `lag_max` is
-    0.
+    messages, lets this call watch a /migration that should move for that long.
     """
     accepted = acceptances or Acceptances()
 
@@ -140,14 +138,19 @@ async def status_facts(
         sign = "ZooKeeper lacks a change" if facts.is_lag_confirmed else "/migration is behind the log"
         on_watch(f"{sign}: watching for up to {STANDSTILL_S:g} s whether dual write goes on")
         facts = await async_poll(read_and_confirm, math.inf, until=is_decided, interval_s=WATCH_INTERVAL_S)
-    if lag_max == 0 and has_taken_over(facts):
-        return await _with_all_znodes_compared(facts, log, ReportingPort(port, on_watch), accepted)
     return facts
 
 
-async def _with_all_znodes_compared(
+async def with_all_znodes_compared(
     facts: StatusFacts, log: LeadersLog, port: ZooKeeperPort, acceptances: Acceptances
 ) -> StatusFacts:
+    """During dual write, return `facts` with the znodes that differ from the log, and those that cannot be read.
+
+    This reads all of Kafka's metadata in ZooKeeper. If `facts` allows a lag, the znodes of the changes that the
+    controller has yet to write are left to that limit. Raises NodeRequestError, ZnodeError, ZooKeeperError.
+    """
+    if not _is_copied(facts) or not has_taken_over(facts):
+        return facts
     writes, closed = await _missing_writes(log, port, facts, only_unwritten=False)
     writes = unaccepted(writes, acceptances)
     readable = NoAuthTolerantClient(port).port
@@ -241,17 +244,23 @@ async def _missing_writes(
 ) -> tuple[list[ZkOperation], list[str]]:
     """Compare ZooKeeper with the metadata log, and return (missing writes, paths of unreadable znodes).
 
-    With `only_unwritten`, consider only the writes for records after the offset stored in /migration.
+    With `only_unwritten`, consider only the writes for records after the offset stored in /migration. Otherwise those
+    writes are left out if `facts` allows a lag and the records are known.
     """
     closed, busy = NoAuthTolerantClient(port), BusyZnodes(port)
 
     async def read(compare: Compare) -> list[ZkOperation]:
         image = await log.image()
         writes = [each for each in closed.left_out_of(compare(image)) if each.ops and not harms_only_a_rollback(each)]
-        return await busy.left_out_of(log.unwritten.lacking(writes, image) if only_unwritten else writes, image.offset)
+        if only_unwritten:
+            writes = log.unwritten.lacking(writes, image)
+        elif facts.lag_max and not log.unwritten.hidden:
+            lagging = {id(each) for each in log.unwritten.lacking(writes, image)}
+            writes = [each for each in writes if id(each) not in lagging]
+        return await busy.left_out_of(writes, image.offset)
 
     topics = log.unwritten.topics(facts.image) if only_unwritten and log.unwritten.has_only_topics else None
-    settle_s = READ_AGAIN_AFTER_S if facts.lag_max else WRITE_IN_FLIGHT_S
+    settle_s = READ_AGAIN_AFTER_S if only_unwritten and facts.lag_max else WRITE_IN_FLIGHT_S
     return await missing_operations(closed.port, read, UnknownSecrets(), settle_s, topics=topics), sorted(closed.paths)
 
 

@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.common.polling import async_poll
 from pykraft.errors import is_expected
 from pykraft.migration_tools.status import StageName, StageState, StatusFacts, stages
 
 POLL_INTERVAL_S: Final = 1.0
+SLOW_CHECKS_PAUSE_S_MAX: Final = 30.0
+"""The longest pause before slow checks that have failed are repeated. The pause doubles until it reaches this."""
 
 ReadFacts: TypeAlias = Callable[[Callable[[str], None] | None], Awaitable[StatusFacts]]
 """A function that reads a migration's status.
 
-Its argument is a callback for progress messages, or None to skip the slow checks.
+Its argument is a callback for progress messages, or None to skip the slow checks, which read all of ZooKeeper.
 """
 
 
@@ -31,7 +34,7 @@ class WaitResult(NamedTuple):
     detail: str
 
 
-async def wait_with_checks(
+async def wait_for_stage(
     read_facts: ReadFacts,
     name: StageName,
     timeout_s: float,
@@ -40,61 +43,56 @@ async def wait_with_checks(
     *,
     judges_all_stages: bool,
 ) -> WaitResult:
-    """Wait until a stage is done, and make the slow checks only if the result needs them.
+    """Poll until a stage is done, retrying after expected errors. `reporter` gets each new reason to wait.
 
-    The watch for a standstill and the comparison of all znodes decide no stage but dual write. With
+    The slow checks decide no stage but dual write, and are made only once the quick ones find the stage done. With
     `judges_all_stages`, they also follow the wait for another stage, as far as the time allows.
     """
-    deadline_s, reasons = trio.current_time() + timeout_s, list[str]()
-
-    def report(reason: str) -> None:
-        reasons.append(reason)
-        reporter(reason)
-
-    async def wait(*, is_watched: bool) -> WaitResult:
-        read = partial(read_facts, report if is_watched else None)
-        return await wait_for_stage(read, name, deadline_s - trio.current_time(), report, if_unknown)
-
-    needs_watch = name == StageName.DUAL_WRITE
-    facts, detail = await wait(is_watched=needs_watch)
-    if facts is None:
-        return WaitResult(None, reasons[-1] if reasons else detail)
-    is_dual_write_undecided = facts.is_lag_confirmed or facts.is_idle_write_due or facts.lag_max == 0
-    if judges_all_stages and not needs_watch and is_dual_write_undecided:
-        if (watched := (await wait(is_watched=True)).facts) is not None:
-            return WaitResult(watched, detail)
-        reporter(f"Not checked within {timeout_s:g} s: whether dual write stands still")
-    return WaitResult(facts, detail)
-
-
-async def wait_for_stage(
-    read: Callable[[], Awaitable[StatusFacts]],
-    name: StageName,
-    timeout_s: float,
-    reporter: Callable[[str], None],
-    if_unknown: str = "",
-) -> WaitResult:
-    """Poll `read` until a stage is done, retrying after expected errors. `reporter` gets each new reason to wait."""
     deadline_s = trio.current_time() + timeout_s
-    reason = "no response"
+    needs_slow_checks = name == StageName.DUAL_WRITE
+    reason, slow_checks_due_s, pause_s = "no response", -math.inf, POLL_INTERVAL_S
+    unchecked: WaitResult | None = None
 
-    async def probe() -> WaitResult:
+    def report(text: str) -> None:
         nonlocal reason
-        text = reason
+        if text != reason:
+            reporter(reason := text)
+
+    def judge(facts: StatusFacts) -> WaitResult | None:
+        found = stages(facts, if_unknown)
+        wanted = next(stage for stage in found if stage.stage == name)
+        if wanted.state is StageState.DONE:
+            return WaitResult(facts, wanted.detail)
+        obstacle = next((stage for stage in found if stage.state is StageState.BLOCKED), wanted)
+        report("\n    ".join([f"{obstacle.stage} {obstacle.state}: {obstacle.detail}", *obstacle.steps]))
+        return None
+
+    async def check() -> WaitResult | None:
+        nonlocal unchecked, slow_checks_due_s, pause_s
+        unchecked = judge(await read_facts(None))
+        if unchecked is None or not (needs_slow_checks or judges_all_stages):
+            return unchecked
+        if trio.current_time() < slow_checks_due_s:
+            return None
+        try:
+            return judge(await read_facts(report))
+        finally:
+            pause_s = min(2 * pause_s, SLOW_CHECKS_PAUSE_S_MAX)
+            slow_checks_due_s = trio.current_time() + pause_s
+
+    async def probe() -> WaitResult | None:
         try:
             with trio.move_on_at(deadline_s):
-                found = stages(facts := await read(), if_unknown)
-                wanted = next(stage for stage in found if stage.stage == name)
-                if wanted.state is StageState.DONE:
-                    return WaitResult(facts, wanted.detail)
-                obstacle = next((stage for stage in found if stage.state is StageState.BLOCKED), wanted)
-                text = "\n    ".join([f"{obstacle.stage} {obstacle.state}: {obstacle.detail}", *obstacle.steps])
+                return await check()
         except Exception as error:
             if not is_expected(error):
                 raise
-            text = f"unknown: {error}"
-        if text != reason:
-            reporter(reason := text)
-        return WaitResult(None, reason)
+            report(f"unknown: {error}")
+        return None
 
-    return await async_poll(probe, timeout_s, until=lambda result: result.facts, interval_s=POLL_INTERVAL_S)
+    if (result := await async_poll(probe, timeout_s, interval_s=POLL_INTERVAL_S)) is not None:
+        return result
+    if needs_slow_checks or unchecked is None or unchecked.facts is None:
+        return WaitResult(None, reason)
+    reporter(f"Not checked within {timeout_s:g} s: whether dual write works")
+    return WaitResult(replace(unchecked.facts, has_timed_out=True), unchecked.detail)

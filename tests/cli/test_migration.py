@@ -253,7 +253,7 @@ def test_status_reports_the_state_of_every_migration_stage(run: Run, zookeeper: 
         assert (code, stages(printed)["dual-write"]) == (1, "blocked"), "the claim is that of an earlier leader"
         claim = json.loads(controller_znode(NODE_ID, controller.read(lambda image: image.epoch)))
         zookeeper.set("/controller", json.dumps(claim | {"timestamp": str(time.time_ns() // 1_000_000)}))
-        code, printed = run(*status, "--zookeeper", "zk", "--json")
+        code, printed = run(*status, "--zookeeper", "zk", "--json", "--max-lag", "1")
         found = json.loads(printed)
         assert (code, found["verdict"]) == (0, "on track")
         assert found["dual_write_lag"] == 1, "the PartitionRecord at 3; broker registrations and NoOps do not count"
@@ -269,7 +269,7 @@ def test_status_reports_the_state_of_every_migration_stage(run: Run, zookeeper: 
             "kraft-brokers": "waiting",
             "finalized": "waiting",
         }
-        code, printed = run(*status, "--zookeeper", "zk", "--max-lag", "0")
+        code, printed = run(*status, "--zookeeper", "zk")
         assert code == 1
         assert "ZooKeeper is 1 records behind" in printed
         code, printed = run(*status, "--zookeeper", "zk", "--broker-list", "1,2")

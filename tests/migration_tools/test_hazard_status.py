@@ -15,7 +15,6 @@ from tests.support.raw_request import send_request
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
-STRICT = "--max-lag", "0"
 ID = "replayed-log:topic:orders"
 
 
@@ -36,9 +35,9 @@ def test_a_topic_recreated_before_a_snapshot_blocks_until_its_repair_and_run_rea
     recreate(m)
     for _ in range(2):  # The file of a snapshot exists before the controller serves it.
         idle_until_a_snapshot(m)
-    stage = status(m, *STRICT)["kraft-brokers"]
+    stage = status(m)["kraft-brokers"]
     assert (stage["state"], ID in stage["detail"], "retention.ms" in stage["detail"]) == ("blocked", True, True)
-    assert status(m, *STRICT, "--accept", ID)["verdict"] == "on track"
+    assert status(m, "--accept", ID)["verdict"] == "on track"
     modes_at_repair = []
 
     def repair(line):
@@ -55,7 +54,7 @@ def test_a_topic_recreated_before_a_snapshot_blocks_until_its_repair_and_run_rea
 def test_a_recreated_topic_holds_up_neither_the_advance_of_a_test_nor_a_rollback(migrated, capsys):
     m = migrated("dual-write")
     recreate(m)
-    assert main(["migration", "wait", "--until", "dual-write", *nodes(m), *STRICT, "--accept", "misspelled"]) == 0
+    assert main(["migration", "wait", "--until", "dual-write", *nodes(m), "--accept", "misspelled"]) == 0
     printed = capsys.readouterr().err
     assert (ID in printed, "unmatched-accept:misspelled" in printed) == (True, True)
     m.advance("kraft-brokers", timeout_s=DEADLINE_S)
@@ -65,7 +64,7 @@ def test_a_recreated_topic_holds_up_neither_the_advance_of_a_test_nor_a_rollback
 def test_the_status_prints_the_repair_of_an_accepted_finding_since_a_failover_still_needs_it(migrated, capsys):
     m = migrated("dual-write")
     recreate(m)
-    assert main(["migration", "status", *nodes(m), *STRICT, "--accept", ID]) == 0
+    assert main(["migration", "status", *nodes(m), "--accept", ID]) == 0
     assert "ACCEPTED replayed-log: topic orders" in capsys.readouterr().out
 
 
@@ -73,7 +72,7 @@ def test_the_status_names_a_rejected_znode_and_warns_of_a_failover_before_its_re
     m = migrated("dual-write")
     closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, "/config/topics/orders", times=1_000))
     m.controller.alter_configs({"retention.ms": 777}, topic="orders")
-    text = status(m, *STRICT)["dual-write"]["detail"]
+    text = status(m)["dual-write"]["detail"]
     closed.times = 0
     assert text.index("/config/topics/orders") < text.index("rejects") < text.index("restart the active controller")
 
@@ -82,7 +81,7 @@ def test_a_recreated_topic_blocks_under_an_old_controller_unless_the_brokers_are
     recreate(m := migrated("dual-write", release="3.7", controller_release="3.7"))
     for are_old, verdict in (False, "blocked"), (True, "on track"):
         with mock.patch.object(status_facts, "are_all_before_3_8", return_value=are_old):
-            assert status(m, *STRICT)["verdict"] == verdict
+            assert status(m)["verdict"] == verdict
 
 
 def test_deleted_records_give_a_warning_and_leave_the_verdict_on_track(migrated, status, monkeypatch):
@@ -90,7 +89,7 @@ def test_deleted_records_give_a_warning_and_leave_the_verdict_on_track(migrated,
     m = migrated("dual-write", controller_settings=SNAPSHOTS | {"metadata.max.retention.bytes": 1})
 
     def is_unchecked():
-        found = status(m, *STRICT)
+        found = status(m)
         assert found["verdict"] == "on track"
         return [each["id"] for each in found["findings"]] == ["not-compared:replayed-log"]
 
@@ -103,14 +102,14 @@ def test_the_advice_of_a_failover_names_the_repair_first_in_the_status_and_in_a_
     m.controller.create_topic("gone", configs={"retention.ms": 5})
     m.controller.delete_topic("gone")
     drop_a_write(m)
-    found, rollback = status(m, *STRICT), dry_run_of(m, "back")
+    found, rollback = status(m), dry_run_of(m, "back")
     for text, warnings in (
         (found["dual-write"]["detail"], found["findings"]),
         (str(rollback.waiting_for), rollback.warnings),
     ):
         assert text.index("replayed-log") < text.index("restart the active controller")
         assert ("zookeeper-lacks:topics/orders" in text, "deleted-topic:gone" in str(warnings)) == (True, True)
-    assert status(m, *STRICT, "--accept", "zookeeper-lacks:topics/orders")["verdict"] == "on track"
+    assert status(m, "--accept", "zookeeper-lacks:topics/orders")["verdict"] == "on track"
 
 
 def test_unwritten_producer_ids_block_only_if_a_rollback_would_use_one_twice(migrated, status):
@@ -122,7 +121,7 @@ def test_unwritten_producer_ids_block_only_if_a_rollback_would_use_one_twice(mig
         rule = m.controller.on_zookeeper("set", "/latest_producer_id_block", error="NoAuth", times=1)
         send_request(m.controller.address, request, 0)
         rule.wait(timeout_s=DEADLINE_S)
-        assert status(m, *STRICT)["verdict"] == expected
+        assert status(m)["verdict"] == expected
 
 
 def test_zk_diff_without_the_secret_leaves_encrypted_values_out_and_says_so(migrated, capsys):
@@ -138,5 +137,5 @@ def test_the_status_gives_its_verdict_although_kafka_deletes_a_snapshot_while_it
     for _ in range(2):
         idle_until_a_snapshot(m)
     rule = m.controller.on("FetchSnapshot", error="UNKNOWN_SERVER_ERROR", nth=nth)
-    assert [each["id"] for each in status(m, *STRICT)["findings"]] == [ID]
+    assert [each["id"] for each in status(m)["findings"]] == [ID]
     assert rule.requests

@@ -3,6 +3,7 @@
 import json
 import socket
 from itertools import count
+from unittest import mock
 
 import pytest
 import trio
@@ -11,7 +12,7 @@ from pykraft import testing
 from pykraft.cli.main import main
 from pykraft.client import leader_proof, live_log
 from pykraft.migration.states import EMPTY
-from pykraft.migration_tools import leaders_log, status_facts
+from pykraft.migration_tools import leaders_log, status_facts, waiting, zk_comparison
 from pykraft.migration_tools.idle_writes import is_written_by_pykraft
 from pykraft.migration_tools.orchestrator import checks, following_gates
 from pykraft.raft.requests import end_quorum_epoch
@@ -24,6 +25,8 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 OFTEN_IDLE = {"metadata.max.idle.interval.ms": 20}
+LAG_ALLOWED = "--max-lag", "1000"
+UNREADABLE_ACCEPTED = "--accept", "not-compared:znodes"
 UNPROVEN = "nothing shows that dual write works"
 
 
@@ -46,12 +49,12 @@ def test_a_snapshot_neither_adds_nor_hides_dual_write_lag(records_max, migrated,
     m.controller.alter_configs({"listener.name.tls.ssl.key.password": "changeit"}, broker=1)
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
     idle_until_a_snapshot(m)
-    found = status(m, "--max-lag", "0")
+    found = status(m)
     assert (found["verdict"], found["dual_write_lag"]) == ("on track", 0)
     stop_dual_write(m)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     idle_until_a_snapshot(m)
-    found = status(m, "--max-lag", "0")
+    found = status(m)
     assert (found["verdict"], found["dual_write_lag"]) == ("blocked", 1)
 
 
@@ -68,9 +71,9 @@ def test_stalled_dual_write_is_reported_as_blocked_until_the_controller_restarts
     stop_dual_write(m)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 3600)
-    assert (status(m)["verdict"], status(m, "--max-lag", "0")["verdict"]) == ("on track", "blocked")
+    assert (status(m, *LAG_ALLOWED)["verdict"], status(m)["verdict"]) == ("on track", "blocked")
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0.3)
-    found = status(m)
+    found = status(m, *LAG_ALLOWED)
     assert (found["dual-write"]["state"], found["kraft-brokers"]["steps"]) == ("blocked", [])
     nodes = "--bootstrap-controller", m.controller.address, "--zookeeper", "zk"
     assert main(["migration", "wait", "--until", "dual-write", "--timeout", "2", *nodes]) == 1
@@ -119,7 +122,7 @@ def test_the_wait_command_times_out_for_the_dual_write_stage_if_zookeeper_writes
     assert main([*wait, "copy", "--timeout", "20"]) == 0
 
     def has_timed_out_in_the_watch():
-        assert main([*wait, "dual-write", "--timeout", "2"]) == 1
+        assert main([*wait, "dual-write", "--timeout", "2", *LAG_ALLOWED]) == 1
         return "within 2 s: ZooKeeper lacks a change" in capsys.readouterr().err
 
     until(has_timed_out_in_the_watch, "the timeout names the watch", deadline_s=DEADLINE_S)
@@ -139,7 +142,7 @@ def test_dual_write_is_not_stalled_while_the_migration_znode_advances(migrated, 
         )
 
     monkeypatch.setattr("pykraft.cli.migration.status.say", move)
-    found = status(m)
+    found = status(m, *LAG_ALLOWED)
     assert (found["verdict"], found["dual_write_lag"] > 0) == ("on track", True)
 
 
@@ -151,7 +154,7 @@ def test_records_that_need_no_zookeeper_write_do_not_count_as_dual_write_lag(mig
         return json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"]
 
     def lag():
-        found = status(m)
+        found = status(m, "--accept", "zookeeper-lacks:clients/by-another-program")
         return found["verdict"], found["dual_write_lag"], found["zookeeper_offset"]
 
     m.zookeeper.create("/config/clients/by-another-program", '{"version":1,"config":{"producer_byte_rate":"5"}}')
@@ -166,9 +169,9 @@ def test_records_that_need_no_zookeeper_write_do_not_count_as_dual_write_lag(mig
     assert lag() == ("on track", 0, altered_at)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     assert lag() == ("on track", 0, altered_at)
-    assert "by-another-program" in status(m, "--max-lag", "0")["dual-write"]["detail"]
+    assert "by-another-program" in status(m)["dual-write"]["detail"]
     m.zookeeper.delete("/config/clients/by-another-program")
-    assert status(m, "--max-lag", "0")["verdict"] == "on track"
+    assert status(m)["verdict"] == "on track"
 
 
 def test_migration_status_detects_an_unwritten_topic_config_even_if_user_znodes_are_unreadable(migrated, status):
@@ -177,11 +180,12 @@ def test_migration_status_detects_an_unwritten_topic_config_even_if_user_znodes_
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
     closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users", times=100))
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
-    found = status(m, "--max-lag", "0")
-    assert (found["verdict"], found["dual_write_lag"]) == ("on track", 0)
+    found = status(m)
+    assert (found["verdict"], found["dual_write_lag"]) == ("unknown", 0)
+    assert status(m, *UNREADABLE_ACCEPTED)["verdict"] == "on track"
     write = m.controller.on_zookeeper("set", "/config/topics/orders", hold=True)
     m.controller.alter_configs({"retention.ms": 6}, topic="orders")
-    assert status(m, "--max-lag", "0")["verdict"] == "blocked"
+    assert status(m)["verdict"] == "blocked"
     write.release()
     assert "Not compared: /config/users" in found["dual-write"]["detail"]
     closed.times = 0
@@ -195,9 +199,9 @@ def test_status_checks_only_the_dual_write_lag_if_the_changed_znodes_are_unreada
     write = m.controller.on_zookeeper("create", "/config/brokers/1", hold=True)
     m.controller.alter_configs({"log.retention.ms": 6}, broker=1)
     closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/brokers", times=100))
-    assert status(m)["verdict"] == "on track"
+    assert status(m, *LAG_ALLOWED, *UNREADABLE_ACCEPTED)["verdict"] == "on track"
     assert caplog.text.count("Not checked: whether dual write stands still") == 1
-    assert status(m, "--max-lag", "0")["verdict"] == "blocked"
+    assert status(m)["verdict"] == "blocked"
     closed.times = 0
     write.release()
 
@@ -215,7 +219,7 @@ def test_status_detects_a_stalled_topic_write_even_if_user_znodes_are_unreadable
         m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     m.controller.alter_configs({"log.retention.ms": 6}, broker=1)
     closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users", times=100))
-    assert status(m)["verdict"] == "blocked"
+    assert status(m, *LAG_ALLOWED)["verdict"] == "blocked"
     closed.times = 0
 
 
@@ -234,10 +238,10 @@ def test_a_lost_zookeeper_write_blocks_further_broker_restarts_until_the_control
     monkeypatch.setattr(checks, "MISSING_SETTLE_S", 0.1)
     m = migrated("dual-write", like_kafka=True)
     m.broker(1).restart("kraft")
-    assert "--max-lag 0" in status(m)["kraft-brokers"]["steps"][0]
     drop_a_write(m)
-    assert "/config/topics/orders" in status(m, "--max-lag", "0")["dual-write"]["detail"]
-    wait = "migration", "wait", "--bootstrap-controller", m.controller.address, "--zookeeper", "zk", "--max-lag", "0"
+    assert "/config/topics/orders" in status(m, *LAG_ALLOWED)["dual-write"]["detail"]
+    assert "/config/topics/orders" in status(m)["dual-write"]["detail"]
+    wait = "migration", "wait", "--bootstrap-controller", m.controller.address, "--zookeeper", "zk"
     assert main([*wait, "--until", "dual-write", "--timeout", "1"]) == 1
     assert main([*wait, "--until", "copy", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["verdict"] == "blocked"
@@ -247,18 +251,30 @@ def test_a_lost_zookeeper_write_blocks_further_broker_restarts_until_the_control
     assert main([*wait, "--until", "dual-write", "--timeout", str(DEADLINE_S)]) == 0
 
 
+def test_a_wait_reads_all_znodes_only_when_the_stage_seems_done_and_then_less_and_less_often(migrated, monkeypatch):
+    m = migrated("dual-write", like_kafka=True)
+    monkeypatch.setattr(status_facts, "WRITE_IN_FLIGHT_S", 0)
+    monkeypatch.setattr(waiting, "POLL_INTERVAL_S", 0.05)
+    wait = "migration", "wait", "--bootstrap-controller", m.controller.address, "--zookeeper", "zk", "--timeout", "3"
+    drop_a_write(m)
+    with mock.patch.object(zk_comparison, "read_contents", wraps=zk_comparison.read_contents) as read_all:
+        assert (main([*wait, "--until", "kraft-brokers", "--json"]), read_all.call_count) == (1, 0)
+        assert main([*wait, "--until", "dual-write"]) == 1
+    assert 1 <= read_all.call_count <= 5  # The pauses are 0.1, 0.2, 0.4, 0.8 and 1.6 s.
+
+
 def test_status_lists_unreadable_znodes_as_not_compared_and_still_detects_a_dropped_write(migrated, status):
     m = migrated("dual-write", like_kafka=True)
     m.controller.create_topic("secret", partitions=2, configs={"retention.ms": 5})
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
     topic = "/brokers/topics/secret"
-    for expected in "on track", "blocked":
+    for expected in "unknown", "blocked":
         for path in "/config/users", "/config/topics/secret", topic, f"{topic}/partitions/1/state":
             closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, path, times=100))
-            found = status(m, "--max-lag", "0")
+            found = status(m)
             closed.times = 0
             assert (found["verdict"], f"Not compared: {path}" in found["dual-write"]["detail"]) == (expected, True)
-        if expected == "on track":
+        if expected == "unknown":
             drop_a_write(m)
 
 
@@ -278,7 +294,7 @@ def test_status_distinguishes_working_from_stalled_dual_write_while_a_config_kee
     else:
         stop_dual_write(m)
     monkeypatch.setattr(leaders_log.LeadersLog, "image", change_and_read)
-    assert status(m, "--max-lag", "0")["verdict"] == ("on track" if is_written else "blocked")
+    assert status(m)["verdict"] == ("on track" if is_written else "blocked")
 
 
 def test_the_json_key_order_of_the_migration_znode_shows_whether_pykraft_or_kafka_wrote_it():

@@ -73,7 +73,7 @@ def test_status_lists_the_broker_settings_for_kraft_mode() -> None:
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=False))
     found = stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED)
     assert found.state is StageState.WAITING
-    assert "--max-lag 0" in found.steps[0]
+    assert "pykraft migration status" in found.steps[0]
     assert found.steps[1:4] == (
         "change the server.properties of broker 10, and restart it:",
         "  process.roles=broker",
@@ -120,7 +120,7 @@ def test_after_finalization_a_zookeeper_mode_broker_makes_the_status_blocked_unl
 
 def test_status_advises_checking_for_zero_dual_write_lag_before_brokers_restart_in_kraft_mode():
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=True))
-    assert "--max-lag 0" in stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED).steps[0]
+    assert "pykraft migration status" in stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED).steps[0]
 
 
 def test_an_unregistered_broker_with_migration_enabled_is_reported_as_a_connection_problem():

@@ -35,7 +35,6 @@ from tests.migration_tools.orchestrator.running_agents import poll_quickly
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
-STRICT = "--max-lag", "0"
 ID = "not-compared:replayed-log"
 GOAL = "kraft-brokers"
 
@@ -64,10 +63,10 @@ def wait_trimmed(m):
 
 
 def test_the_status_blocks_and_the_run_restarts_each_broker_once_more_although_the_trimming_goes_on(m, status):
-    found = status(m, *STRICT)
+    found = status(m)
     assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
     assert list(found["findings"][0]) == ["code", "severity", "subject", "problem", "remedy", "id"]
-    assert status(m, *STRICT, "--accept", ID)["verdict"] == "on track"
+    assert status(m, "--accept", ID)["verdict"] == "on track"
     planned, prompts, lines = dry_run_of(m), [], []
     assert "broker 1 and 2" in found[GOAL]["detail"]
     assert all("__cluster_metadata-0" in text for text in (found[GOAL]["detail"], str(planned)))
@@ -120,7 +119,7 @@ def test_a_deleted_user_blocks_the_run_of_old_brokers_but_no_advance_or_rollback
     alter_users(m, delete="a")
     wait_trimmed(m)
     assert id_ in str(dry_run_of(m).waiting_for)
-    assert id_ in status(m, *STRICT)[GOAL]["detail"]
+    assert id_ in status(m)[GOAL]["detail"]
     m.advance(GOAL, timeout_s=DEADLINE_S)
     assert m._stages.run("back", print, DEADLINE_S).reached
 
@@ -201,7 +200,7 @@ def test_a_log_start_for_which_kafka_finds_no_snapshot_counts_as_deleted_records
     c.on("Fetch", when=lambda request: not is_at_start(request), change=with_earlier_start, times=None)
     at_start = {"partitions": {"snapshot_id": {"end_offset": 1}}}
     rejected = c.on("FetchSnapshot", topics=at_start, error="UNKNOWN_SERVER_ERROR", times=None)
-    found = status(m, *STRICT)
+    found = status(m)
     assert rejected.requests
     assert (found["verdict"], [each["id"] for each in found["findings"]]) == ("blocked", [ID])
 
@@ -227,7 +226,7 @@ def restarted(migrated, monkeypatch):
 def ids_after_a_snapshot(m, status):
     for _ in range(2):  # The file of a snapshot exists before the controller serves it.
         idle_until_a_snapshot(m)
-    return [each["id"] for each in status(m, *STRICT)["findings"]]
+    return [each["id"] for each in status(m)["findings"]]
 
 
 def test_records_before_the_only_known_snapshot_show_that_it_has_a_config_of_a_deleted_topic(restarted, status):

@@ -25,11 +25,12 @@ def test_waiting_for_the_copy_stage_exits_with_0_even_if_dual_write_is_stalled(k
     def wait(standstill_s, timeout_s):
         monkeypatch.setattr(status_facts, "STANDSTILL_S", standstill_s)
         capsys.readouterr()
-        nodes = "--bootstrap-controller", m.controller.address, "--zookeeper", "zk"
+        nodes = "--bootstrap-controller", m.controller.address, "--zookeeper", "zk", "--max-lag", "1000"
         assert main(["migration", "wait", *nodes, "--until", "copy", "--json", "--timeout", str(timeout_s)]) == 0
         return capsys.readouterr()
 
     monkeypatch.setattr(zk_survey, "zookeeper", connect)
     monkeypatch.setattr(leaders_log.LeadersLog, "oldest_change_age_s", lambda _: 3600)
     assert json.loads(wait(standstill_s=1, timeout_s=60).out)["verdict"] == "blocked"
-    assert "Not checked" in wait(standstill_s=3600, timeout_s=5).err
+    cut_short = wait(standstill_s=3600, timeout_s=5)
+    assert ("Not checked" in cut_short.err, json.loads(cut_short.out)["verdict"]) == (True, "unknown")

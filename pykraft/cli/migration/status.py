@@ -22,6 +22,7 @@ from pykraft.cli.cluster_common import (
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, client_security, in_trio, json_option, say
 from pykraft.migration_tools.findings import Acceptances, Severity, shortened
 from pykraft.migration_tools.leaders_log import LeadersLog
+from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
     STANDSTILL_S,
@@ -32,9 +33,15 @@ from pykraft.migration_tools.status import (
     stages,
     verdict,
 )
-from pykraft.migration_tools.status_facts import status_facts, with_copy_checked, with_hazards
+from pykraft.migration_tools.status_facts import (
+    WRITE_IN_FLIGHT_S,
+    status_facts,
+    with_all_znodes_compared,
+    with_copy_checked,
+    with_hazards,
+)
 from pykraft.migration_tools.tasks import background_tasks, keep_open
-from pykraft.migration_tools.waiting import ReadFacts, wait_with_checks
+from pykraft.migration_tools.waiting import ReadFacts, wait_for_stage
 from pykraft.zookeeper.port import ZooKeeperPort
 
 WAIT_TIMEOUT_S: Final = 600.0
@@ -51,12 +58,11 @@ def _add_shared(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--max-lag",
         type=int,
-        default=DUAL_WRITE_LAG_MAX,
+        default=0,
         metavar="RECORDS",
-        help="report dual-write as blocked if ZooKeeper lags the metadata log by more records. Any lag blocks it"
-        f" once nothing was written for {STANDSTILL_S:g} s. With 0, all znodes are also compared with the log, which"
-        " finds a write that the controller has dropped, and the log is searched for deleted topics and users that make"
-        " a restart of Kafka's nodes harmful (default: %(default)s)",
+        help="report dual-write as blocked only if ZooKeeper lags the metadata log by more records. A write that"
+        f" arrives within {WRITE_IN_FLIGHT_S:g} s is no lag. Any lag blocks the stage once nothing was written for"
+        f" {STANDSTILL_S:g} s (default: %(default)s)",
     )
     accept_option(parser)
     json_option(parser)
@@ -66,6 +72,9 @@ def add_status(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         f"Show the state of every stage of a migration, with the reason. The stages are {', '.join(STAGES)}.\n"
         "A stage is done, waiting (for an earlier stage or for you), blocked (something must be fixed) or unknown.\n"
+        "During dual write, the command compares all znodes with the metadata log, which finds a write that the"
+        " controller has dropped. It also searches the log for deleted topics and users that make a restart of Kafka's"
+        " nodes harmful.\n"
         "The migration is blocked if any stage is. Once it is finalized, only an unfenced broker in ZooKeeper mode"
         " blocks it: it stays complete with a fenced broker, a lagging voter or a reassignment."
     )
@@ -116,7 +125,7 @@ async def _status(options: argparse.Namespace) -> int:
 async def _wait(options: argparse.Namespace) -> int:
     check_security_files(options)
     async with _reader(options) as read:
-        facts, detail = await wait_with_checks(
+        facts, detail = await wait_for_stage(
             read, options.until, options.timeout, say, IF_UNKNOWN, judges_all_stages=options.json
         )
         if facts is None:
@@ -143,10 +152,14 @@ async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
         nonlocal port
         if port is None and options.zookeeper is not None:
             port = await nursery.start(keep_open, zookeeper(options))
+        # Confirming a small lag can take a read of all znodes, so that is left to the slow checks.
+        lag_max = max(options.max_lag, DUAL_WRITE_LAG_MAX) if on_watch is None else options.max_lag
         facts = await status_facts(
-            log, port, expected=options.broker_list, lag_max=options.max_lag, on_watch=on_watch, acceptances=acceptances
+            log, port, expected=options.broker_list, lag_max=lag_max, on_watch=on_watch, acceptances=acceptances
         )
-        facts = await with_hazards(facts, log, port, acceptances, with_deletions=options.max_lag == 0, report=say)
+        if port is not None and on_watch is not None:
+            facts = await with_all_znodes_compared(facts, log, ReportingPort(port, on_watch), acceptances)
+        facts = await with_hazards(facts, log, port, acceptances, with_deletions=on_watch is not None, report=say)
         return facts if port is None else await with_copy_checked(facts, port)
 
     async with background_tasks() as nursery:

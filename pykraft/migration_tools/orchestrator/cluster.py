@@ -588,7 +588,7 @@ def _for_a_run(finding: Finding) -> Finding:
     if finding.id == UNCHECKED_ID:
         remedy = (
             "the stage kraft-brokers first restarts each such broker once more in migration mode, so that it discards"
-            f" that log. `pykraft migration status --max-lag 0` names the brokers. {WHEN_DISCARDING_LOGS}"
+            f" that log. `pykraft migration status` names the brokers. {WHEN_DISCARDING_LOGS}"
         )
         return msgspec.structs.replace(as_warning, subject="the metadata log of a ZooKeeper-mode broker", remedy=remedy)
     return as_warning if finding.code is Code.RECREATED_TOPIC else finding

@@ -15,7 +15,7 @@ from pykraft.migration_tools import status_facts
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from tests.migration.procedures.generator import OTHER_CLUSTER_ID
-from tests.migration.procedures.printed_advice import STRICT, blocks
+from tests.migration.procedures.printed_advice import blocks
 
 KAFKAS_KEYS = (
     "version",
@@ -34,7 +34,7 @@ def as_kafka_writes(fields):
 
 async def _failover_repairs(operator, status):
     await operator.take("failover")
-    assert blocks(await status(*STRICT)) == []
+    assert blocks(await status()) == []
 
 
 async def dropped_write(operator, status):
@@ -49,7 +49,7 @@ async def dropped_write(operator, status):
     await operator.take("delete-topic" if is_deletion else "create-topic", "rejected")
     await operator.take("create-topic", "accepted")
     is_lost = (operator.znode(path) is not None) == is_deletion
-    assert [path in detail for detail in blocks(await status(*STRICT))] == [True] * is_lost
+    assert [path in detail for detail in blocks(await status())] == [True] * is_lost
     if is_lost:
         await _failover_repairs(operator, status)
     return is_lost

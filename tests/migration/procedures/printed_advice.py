@@ -1,4 +1,4 @@
-"""A simulated operator who does what `pykraft migration status --max-lag 0` prints during dual write, and no more."""
+"""A simulated operator who does what `pykraft migration status` prints during dual write, and no more."""
 
 import re
 
@@ -15,7 +15,6 @@ from pykraft.testing import admin
 from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper import paths
 
-STRICT = "--max-lag", "0"
 ROUNDS_MAX = 3
 DEFAULTS = {"retention.ms": "604800000", "cleanup.policy": "delete"}
 _ANY = 1
@@ -41,10 +40,10 @@ async def follow_until_on_track(operator, status):
     """Follow the advice until nothing blocks. Check that topics, configs, quotas and passwords stay as they were."""
     topics, quotas, credentials = _in_force(operator.image)
     for _ in range(ROUNDS_MAX):
-        if not blocks(found := await status(*STRICT)):
+        if not blocks(found := await status()):
             break
         await _follow(operator, found)
-    assert (await status(*STRICT))["verdict"] == "on track"
+    assert (await status())["verdict"] == "on track"
     assert _in_force(operator.image)[:2] == (topics, quotas)
     assert all(operator.image.scram[key] == credential for key, credential in credentials.items())
     in_zookeeper = {name: operator.fields(paths.topic_config(name)).get("config", {}) for name in topics}

@@ -33,12 +33,14 @@ from tests.migration.procedures.cluster import started_cluster
 from tests.migration.procedures.comparison import SYNCS
 from tests.migration.procedures.controllers import NO_DRIVER, PykraftNode
 from tests.migration.procedures.hidden_faults import HIDDEN_FAULTS, wrong_zookeeper
-from tests.migration.procedures.printed_advice import STRICT, blocks, follow_until_on_track
+from tests.migration.procedures.printed_advice import blocks, follow_until_on_track
 from tests.migration.procedures.recording import first_zookeeper
 from tests.migration.procedures.risky_changes import RISKY_CHANGES
 from tests.migration.stories.controllers import HOUR_MS
 
 ADVICE_ROUNDS_MAX = 8
+ONLY_MISTAKES = "--max-lag", "1000", "--accept", "zookeeper-lacks", "replayed-log"
+"""The options that leave out the blocks which `_inject_hidden_faults` checks, so that the probe still runs."""
 
 
 class WrongVerdictError(AssertionError):
@@ -132,7 +134,7 @@ class _StatusChecker:
         """Verify `migration status` against the cluster, and return (cause, stage) for each stage reported as
         blocked.
         """
-        if (status := await self._status()) is None:
+        if (status := await self._status(*ONLY_MISTAKES)) is None:
             return []
         verdict = status["verdict"]
         if verdict == "blocked":
@@ -152,7 +154,7 @@ class _StatusChecker:
         return []
 
     async def _inject_hidden_faults(self):
-        if blocked := blocks(await self._status(*STRICT)):
+        if blocked := blocks(await self._status()):
             if not self._has_edits and not all("id: replayed-log:" in detail for detail in blocked):
                 self._fail(f"nobody has edited ZooKeeper, but it differs from the log: {blocked}")
             await self._checked("the advice", follow_until_on_track)
@@ -166,7 +168,7 @@ class _StatusChecker:
     async def _make_risky_changes(self, operator, status):
         while self._risky_changes:
             await RISKY_CHANGES[self._risky_changes.pop()](operator)
-        found = await status(*STRICT)
+        found = await status()
         self.seen |= {f"risky and {found['verdict']}", *(each["code"] for each in found["findings"])}
         await follow_until_on_track(operator, status)
         assert await self._probe(is_dual_write=True) is None
@@ -176,7 +178,7 @@ class _StatusChecker:
         try:
             return await check(self._operator, self._status)
         except AssertionError as error:
-            return self._fail(f"{name}: {''.join(traceback.format_exception(error))}{await self._status(*STRICT)}")
+            return self._fail(f"{name}: {''.join(traceback.format_exception(error))}{await self._status()}")
 
     @property
     def _has_edits(self):
@@ -231,7 +233,7 @@ class _StatusChecker:
         state = self._operator.driver_state
         is_lagging = state == SYNCS or (is_unwritten and state == "DUAL_WRITE")
         with mock.patch.object(status_facts, "STANDSTILL_S", 0):
-            if is_lagging and (await self._status())["verdict"] == "blocked":
+            if is_lagging and (await self._status(*ONLY_MISTAKES))["verdict"] == "blocked":
                 return "a standstill before the first change"
         if self._operator.has_restored and self._is_claim_hidden:
             return "an older log behind a snapshot"

@@ -179,10 +179,10 @@ class Cluster:
         return json.loads(out)
 
     def finding(self, id_):
-        """Wait until the strict status has a finding with this id, and return it."""
+        """Wait until the status has a finding with this id, and return it."""
 
         def found():
-            return [each for each in self.status("--max-lag", 0)["findings"] if each["id"] == id_]
+            return [each for each in self.status()["findings"] if each["id"] == id_]
 
         return until(found, f"the status reports {id_}")[0]
 
@@ -212,7 +212,7 @@ class Cluster:
         status = {}
 
         def is_on_track():
-            status.update(self.status("--max-lag", 0, *options))
+            status.update(self.status(*options))
             return status["verdict"] == "on track"
 
         waiting.until(is_on_track, "on track", lambda: str(status["stages"]), deadline_s=DEADLINE_S / 2, poll_s=1)

@@ -22,7 +22,7 @@ def test_migration_status_reports_stalled_dual_writes_until_kafkas_controller_is
     def run(*words):
         capsys.readouterr()
         nodes = "--bootstrap-controller", m.controller.address, "--zookeeper", m.zookeeper.address
-        return main(["migration", *words, *nodes, "--max-lag", "0"]), capsys.readouterr().out
+        return main(["migration", *words, *nodes]), capsys.readouterr().out
 
     def stored_offset():
         return json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"]

@@ -50,7 +50,7 @@ def recreate(cluster, topic="events"):
 
 
 def require_two_restarts_each(cluster):
-    status = cluster.status("--max-lag", 0)
+    status = cluster.status()
     assert (status["verdict"], [each["id"] for each in status["findings"]]) == ("blocked", [UNCHECKED])
     assert (cluster.run()[0], cluster.restarts) == (0, {1: 2, 2: 2})
     cluster.require_on_track()
@@ -186,7 +186,7 @@ def test_a_snapshot_with_the_bug_is_found_in_a_log_that_starts_where_no_snapshot
         cluster.controller.start()
         cluster.wait_synced()
 
-        findings = cluster.status("--max-lag", 0)["findings"]
+        findings = cluster.status()["findings"]
         assert [each["id"] for each in findings] == ["replayed-log:topic:daily", UNCHECKED]
         cluster.set_configs("daily", DEFAULT_RETENTION)
         for topic in ("daily", "plain"):
