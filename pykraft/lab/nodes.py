@@ -109,9 +109,14 @@ class PykraftNode(Node):
         )
         self.port = HostPort.parse(ready["listener"]).port
 
-    def finalize(self, timeout_s: float) -> None:
-        """Finalize the migration in the data directory of this stopped node. Raises LabError if that is rejected."""
+    def finalize(self, timeout_s: float, zookeeper: str | None = None) -> None:
+        """Finalize the migration in the data directory of this stopped node. Raises LabError if that is rejected.
+
+        The log is first compared with `zookeeper`, which by default is the one that the node was started with.
+        """
         command = [sys.executable, "-m", "pykraft", "migration", "finalize", "--data", str(self.folder / "data")]
+        own = [word for word in self.process.command if word.startswith("--zookeeper=")]
+        command += own if zookeeper is None else [f"--zookeeper={zookeeper}"]
         process = Process(f"{self.name}-finalize", command, self.folder).start()
         if process.wait_exit(timeout_s):
             raise process.failure("was rejected")

@@ -19,9 +19,20 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log_tools.reader import StoredLog
+from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.preconditions import log_behind_zookeeper
-from pykraft.migration.refused_logs import EpochStart
-from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, finalize_gates, has_older_log, is_of_another_log
+from pykraft.migration.refused_logs import EpochStart, Unreadable
+from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.findings import Acceptances, finding_id
+from pykraft.migration_tools.leaders_log import LeadersLog
+from pykraft.migration_tools.status import (
+    StatusFacts,
+    ZooKeeperFacts,
+    finalize_gates,
+    has_older_log,
+    identifying_offsets,
+    is_of_another_log,
+)
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.server.node import run_node
@@ -32,6 +43,8 @@ from pykraft.zookeeper.port import Delete, ZooKeeperPort
 from pykraft.zookeeper.znodes import decode_controller
 
 START_TIMEOUT_S: Final = 120.0
+NOT_COMPARED_ID: Final = finding_id(Code.NOT_COMPARED, "zookeeper")
+"""The id with which an operator finalizes a metadata log that was not compared with ZooKeeper."""
 
 
 class FinalizeError(PykraftError):
@@ -39,40 +52,105 @@ class FinalizeError(PykraftError):
 
 
 class FinalizeResult(NamedTuple):
-    """The resulting migration `state`, the unmet preconditions, and whether finalizing is allowed."""
+    """The resulting migration `state`, the unmet preconditions, and those of them that the operator has waived."""
 
     state: ZkMigrationState
     gates: list[str]
-    is_allowed: bool
+    waived: list[str]
+
+    @property
+    def is_allowed(self) -> bool:
+        return self.gates == self.waived
 
     @property
     def is_finalized(self) -> bool:
         return self.state is ZkMigrationState.POST_MIGRATION
 
 
-async def finalize(
-    image: MetadataImage, directory: Path | None, *, force: bool = False, is_older_log: bool = False
-) -> FinalizeResult:
-    """Check the preconditions in `image`, then finalize the migration in `directory` unless that is None.
+class Comparison(NamedTuple):
+    """Whether the metadata log `is_older` than ZooKeeper, or the `obstacle` that has prevented the comparison."""
 
-    `force` ignores unmet preconditions in the state MIGRATION, but never a log that is older than ZooKeeper. Raises
+    is_older: bool = False
+    obstacle: str | None = None
+
+
+async def finalize(
+    image: MetadataImage, directory: Path | None, comparison: Comparison, acceptances: Acceptances, *, force: bool
+) -> FinalizeResult:
+    """Check the preconditions, then finalize the migration in `directory` unless that is None.
+
+    `force` waives only the check for ZooKeeper-mode brokers. Nothing waives a log that is older than ZooKeeper. Raises
     FinalizeError and the errors of `run_node`.
     """
     state = image.zk_migration_state
-    gates = [] if state is ZkMigrationState.POST_MIGRATION else finalize_gates(image)
-    if is_older_log:
+    if state is ZkMigrationState.POST_MIGRATION:
+        return FinalizeResult(state, [], [])
+    gates = finalize_gates(image)
+    unmet = finalize_gates(image, with_brokers=not force, with_reassignments=not acceptances.accepts(Code.REASSIGNMENT))
+    waived = [gate for gate in gates if gate not in unmet]
+    if comparison.is_older:
         gates.append(
             "older-log: the metadata log is older than ZooKeeper, and finalizing would lose the later changes, new"
             " topics included: see `pykraft migration status`"
         )
-    is_allowed = not gates or (force and state is ZkMigrationState.MIGRATION and not is_older_log)
-    if is_allowed and directory is not None and state is ZkMigrationState.MIGRATION:
+    elif comparison.obstacle is not None:
+        gates.append(
+            f"the metadata log was not compared with ZooKeeper, because {comparison.obstacle}. Finalizing an outdated"
+            " log loses the later changes: give --zookeeper the controller's zookeeper.connect. If that ZooKeeper is"
+            f" gone and you are sure that this is the newest log, give `--accept {NOT_COMPARED_ID}`"
+        )
+        if acceptances.accepts(NOT_COMPARED_ID):
+            waived.append(gates[-1])
+    if gates == waived and directory is not None:
         await _activate_once(directory, force)
         state = StoredLog.at(directory).image().zk_migration_state
-    return FinalizeResult(state, gates, is_allowed)
+    return FinalizeResult(state, gates, waived)
 
 
-def image_and_epoch_starts(log: StoredLog) -> tuple[MetadataImage, Sequence[EpochStart]]:
+def compare_directory(zookeeper: ZooKeeperFacts, directory: Path) -> Comparison:
+    """Compare the log in a data directory with ZooKeeper, which was read earlier. Raises LogError."""
+    properties = read_meta_properties(directory)
+    cluster_ids = {zookeeper.cluster_id, None if properties is None else properties.cluster_id} - {None}
+    is_older = _is_older_than(zookeeper, *_image_and_epoch_starts(StoredLog.at(directory)))
+    return _comparison(zookeeper, is_older=is_older, is_other_cluster=len(cluster_ids) > 1)
+
+
+async def compare_quorum(zookeeper: ZooKeeperFacts, log: LeadersLog) -> Comparison:
+    """Compare the active controller's log with ZooKeeper, which was read earlier. Raises NodeRequestError."""
+
+    async def is_older_now() -> bool:
+        image = await log.image()
+        before_snapshot = await log.before_snapshot(identifying_offsets(zookeeper), image)
+        return _is_older_than(zookeeper, image, log.epoch_starts, before_snapshot)
+
+    if is_older := await is_older_now():
+        await log.prove_leader()  # The log of a deposed leader is older too.
+        is_older = await is_older_now()
+    quorum, _ = await log.read()
+    other_id = None if zookeeper.cluster_id is None else await log.other_cluster_id(zookeeper.cluster_id, quorum)
+    return _comparison(zookeeper, is_older=is_older, is_other_cluster=other_id is not None)
+
+
+def _comparison(zookeeper: ZooKeeperFacts, *, is_older: bool, is_other_cluster: bool) -> Comparison:
+    """Return the result of a comparison, which proves nothing unless ZooKeeper is in dual write with this cluster."""
+    stored, holder = zookeeper.migration, zookeeper.controller
+    if is_other_cluster:
+        return Comparison(obstacle=f"that ZooKeeper belongs to another cluster, {zookeeper.cluster_id}")
+    if is_older:
+        return Comparison(is_older=True)
+    if stored is None or not stored.initial_migration_complete:
+        return Comparison(
+            obstacle="that ZooKeeper has no offset in /migration, as after a rollback or in a wrong chroot"
+        )
+    if holder is not None and not holder.is_kraft:
+        return Comparison(obstacle=f"broker {holder.broker_id} is the controller there, as after a rollback")
+    for path, content in (claim_record.PATH, zookeeper.claim), (refused_logs.PATH, zookeeper.refusal):
+        if isinstance(content, Unreadable) and not stored.is_loss_accepted:
+            return Comparison(obstacle=f"the znode {path} cannot be read ({content.reason})")
+    return Comparison()
+
+
+def _image_and_epoch_starts(log: StoredLog) -> tuple[MetadataImage, Sequence[EpochStart]]:
     """Return a log's final metadata image, and the first offset and time of each leader epoch. Raises LogError."""
     image, starts = log.image(), list[EpochStart]()
     for logged in log.batches(is_live=True, no_ops="last"):
@@ -82,7 +160,7 @@ def image_and_epoch_starts(log: StoredLog) -> tuple[MetadataImage, Sequence[Epoc
     return image, starts
 
 
-def is_older_than(
+def _is_older_than(
     zookeeper: ZooKeeperFacts,
     image: MetadataImage,
     starts: Sequence[EpochStart],

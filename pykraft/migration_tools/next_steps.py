@@ -97,7 +97,7 @@ def finalize(leader: int, voters: Iterable[int]) -> Steps:
     return (
         "finalizing cannot be rolled back; when you are sure:",
         f"remove zookeeper.* from the server.properties of {_rolling_restart(ids, 'controller')}",
-        "or, for a pykraft controller, stop it and run `pykraft migration finalize --data DIR`",
+        "or, for a pykraft controller, stop it and run `pykraft migration finalize --data DIR --zookeeper CONNECT`",
         "then stop ZooKeeper",
     )
 

@@ -399,7 +399,7 @@ def metrics(facts: StatusFacts) -> dict[str, int | None]:
     }
 
 
-def finalize_gates(image: MetadataImage) -> list[str]:
+def finalize_gates(image: MetadataImage, *, with_brokers: bool = True, with_reassignments: bool = True) -> list[str]:
     """Return the unmet preconditions for finalizing the migration, each with its fix."""
     found = []
     if image.zk_migration_state is not ZkMigrationState.MIGRATION:
@@ -407,15 +407,18 @@ def finalize_gates(image: MetadataImage) -> list[str]:
             f"ZkMigrationState is {image.zk_migration_state.name}, only a migration in MIGRATION can be finalized: see"
             " `pykraft migration status` for the reason"
         )
-    if zk_brokers := broker_ids(image, zk=True):
+    if with_brokers and (zk_brokers := broker_ids(image, zk=True)):
         found.append(
             f"{_named(zk_brokers)} still registered in ZooKeeper mode and would be cut off permanently: restart each"
             " in KRaft mode, or unregister it if it is decommissioned"
         )
     if image.in_transaction:
         found.append(f"the transaction {image.transaction_name!r} is open: wait until the controller ends it")
-    if image.reassigning:
-        found.append("partitions are being reassigned: wait until `kafka-reassign-partitions --list` is empty")
+    if with_reassignments and image.reassigning:
+        found.append(
+            "partitions are being reassigned: wait until `kafka-reassign-partitions --list` is empty"
+            f" (id: {Code.REASSIGNMENT})"
+        )
     return found
 
 

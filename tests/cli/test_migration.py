@@ -7,6 +7,7 @@ import re
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from itertools import chain, combinations
 from pathlib import Path
 from ssl import SSLContext
 from typing import Any
@@ -37,6 +38,7 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
@@ -364,11 +366,13 @@ def test_status_says_when_a_cluster_was_created_in_kraft_mode(run: Run) -> None:
 
 # -- finalize ----------------------------------------------------------------------------------------------------
 
+WITHOUT_ZOOKEEPER = "--accept", "not-compared:zookeeper"
+
 
 @pytest.mark.integration
 def test_finalize_refuses_while_a_zookeeper_broker_is_registered(run: Run, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED, zk_broker(1))
-    finalize = ("migration", "finalize", "--data", str(data))
+    finalize = ("migration", "finalize", "--data", str(data), *WITHOUT_ZOOKEEPER)
     code, printed = run(*finalize)
     assert code == 1
     assert "refused: broker 1 is still registered in ZooKeeper mode" in printed
@@ -388,13 +392,24 @@ def test_finalize_refuses_while_a_zookeeper_broker_is_registered(run: Run, tmp_p
 def test_finalize_can_be_forced_but_refuses_a_directory_in_use(run: Run, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED, zk_broker(1))
     with migrated(data):
-        code, printed = run("migration", "finalize", "--data", str(data), "--force")
+        code, printed = run("migration", "finalize", "--data", str(data), "--force", *WITHOUT_ZOOKEEPER)
         assert code == 2
         assert "in use" in printed or "lock" in printed
-    code, printed = run("migration", "finalize", "--data", str(data), "--force")
+    code, printed = run("migration", "finalize", "--data", str(data), "--force", *WITHOUT_ZOOKEEPER)
     assert code == 0
-    assert printed.startswith("overridden by --force: broker 1")
+    assert printed.startswith("overridden: broker 1")
     assert StoredLog.at(data).image().zk_migration_state is ZkMigrationState.POST_MIGRATION
+
+
+def test_each_way_out_of_finalize_waives_only_its_own_check(run: Run, tmp_path: Path) -> None:
+    moving = PartitionChangeRecord(partition_id=0, topic_id=TOPIC_ID, replicas=[1, 2], adding_replicas=[2])
+    data = append(tmp_path / "data", *COPIED, zk_broker(1), (moving, 0))
+    ways_out = [("--force",), ("--accept", "reassignment"), WITHOUT_ZOOKEEPER]
+    for first, second in combinations(ways_out, 2):
+        code, printed = run("migration", "finalize", "--data", str(data), *first, *second)
+        assert (code, printed.count("refused: "), printed.count("overridden: ")) == (1, 1, 2)
+        assert StoredLog.at(data).image().zk_migration_state is ZkMigrationState.MIGRATION
+    assert run("migration", "finalize", "--data", str(data), *chain(*ways_out))[0] == 0
 
 
 def test_l25_finalize_deletes_the_controller_znode_only_on_request(
@@ -403,7 +418,7 @@ def test_l25_finalize_deletes_the_controller_znode_only_on_request(
     """While /controller exists, a broker started in ZooKeeper mode by mistake cannot become the controller."""
     data = append(tmp_path / "data", *COPIED)
     make(zookeeper, {"/controller": controller_znode(NODE_ID, 1)})
-    finalize = ("migration", "finalize", "--data", str(data), "--zookeeper", "zk")
+    finalize = ("migration", "finalize", "--data", str(data), "--zookeeper", "zk", *WITHOUT_ZOOKEEPER)
     assert run(*finalize)[0] == 0
     assert "/controller" in zookeeper.tree.nodes
     assert run(*finalize, "--delete-controller")[0] == 0

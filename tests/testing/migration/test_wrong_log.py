@@ -10,6 +10,7 @@ import trio
 from pykraft.cli.main import main
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.migration import claim_record, refused_logs
+from pykraft.migration.states import EMPTY
 from pykraft.migration_tools import zk_survey
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.orchestrator import checks
@@ -101,7 +102,7 @@ def test_finalize_accepts_the_newest_log_but_refuses_an_outdated_backup_even_wit
     start_and_see_the_refusal(m)
     m.controllers.stop()
     (refused,) = m.controllers.log_dirs
-    code, printed = command("finalize", "--force", data=refused)
+    code, printed = command("finalize", "--force", "--accept", "not-compared", "older-log", data=refused)
     assert (code, "refused: older-log" in printed, "ready" in printed) == (1, True, False)
     code, printed = command("finalize", "--force", data=tmp_path / "newest" / "0")
     assert (code, "older-log" in printed) == (0, False)
@@ -187,19 +188,42 @@ def test_status_reports_a_previously_refused_log_as_outdated_even_after_a_snapsh
         m.zookeeper.set(lost, content)
 
 
-def test_finalize_succeeds_with_a_warning_if_zookeeper_is_unreachable(kafka_migration, monkeypatch, capsys):
+def test_finalize_refuses_a_log_that_it_has_not_compared_with_zookeeper(kafka_migration, command, monkeypatch, capsys):
     def connect(*_, **__):
         raise ConnectTimeoutError("no server responds")
 
     m = kafka_migration
     m.advance("kraft-brokers")
+    other_cluster = json.dumps({"version": "1", "id": OTHER_ID})
+    changes = [
+        ("/cluster/id", other_cluster),
+        ("/migration", EMPTY.encode()),
+        ("/controller", json.dumps({"version": 1, "brokerid": 1, "timestamp": "1"})),
+        (claim_record.PATH, "{"),
+    ]
+    assert command("finalize")[0] == 0
+    own_cluster = m.zookeeper.get("/cluster/id")
+    m.zookeeper.set("/cluster/id", other_cluster)
+    assert command("finalize")[0] == 1
+    m.zookeeper.set("/cluster/id", own_cluster)
     m.controllers.stop()
     (directory,) = m.controllers.log_dirs
+    for path, wrong in changes:
+        content = m.zookeeper.get(path)
+        m.zookeeper.set(path, wrong)
+        code, printed = command("finalize", "--force", data=directory)
+        assert (code, "--accept not-compared:zookeeper" in printed) == (1, True), path
+        m.zookeeper.set(path, content)
     monkeypatch.setattr(zk_survey, "zookeeper", connect)
-    for is_first in True, False:
-        assert main(["migration", "finalize", "--data", str(directory), "--zookeeper", "zk"]) == 0
-        out, err = capsys.readouterr()
-        assert (out.startswith("finalized"), "not checked" in err) == (True, is_first)
+    finalize = ["migration", "finalize", "--data", str(directory), "--json"]
+    for options, is_finalized in (
+        ([], False),
+        (["--zookeeper", "zk", "--force"], False),
+        (["--zookeeper", "zk", "--accept", "not-compared:zookeeper"], True),
+        ([], True),
+    ):
+        code = main([*finalize, *options])
+        assert (code == 0, json.loads(capsys.readouterr().out)["finalized"]) == (is_finalized, is_finalized)
 
 
 def test_migration_wait_and_advance_succeed_after_a_controller_failover(kafka_migration, command):

@@ -389,7 +389,9 @@ def test_a_rolled_back_cluster_is_migrated_again_and_finalized_without_loss(clus
     cluster.require_topics()
 
     cluster.controller.stop()
-    code, printed = pykraft("migration", "finalize", "--data", str(cluster.data))
+    code, printed = pykraft(
+        "migration", "finalize", "--data", str(cluster.data), "--zookeeper", cluster.zookeeper.address
+    )
     assert (code, printed.partition(":")[0]) == (0, "finalized")
     cluster.controller = cluster.lab.pykraft(CONTROLLER_ID)
     assert pykraft.stage("finalized")[:2] == (0, "done")
