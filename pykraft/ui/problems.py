@@ -19,6 +19,8 @@ PARTITIONS_MAX: Final = 2
 """The most partitions of a topic that are named individually. With more, only their count is shown."""
 NAME_MAX: Final = 60
 TEXT_MAX: Final = 500
+REPAIR_MAX: Final = 2_000
+"""Only names from the log can make a repair longer. Half of a repair could do harm."""
 _LABELS: Final = {RISK: "Risk: ", PAST: "Over: "}
 
 
@@ -39,21 +41,22 @@ def diagnosis(found: Diagnosis, address: ClusterAddress, note: str | None = None
         scope = " with these topics" if address.topic else ""
         text = f"{title}{scope} at this moment. Not checked: {found.unchecked}."
         head = e("p", text, remark, title=f"Checked: {found.checked}.", class_="healthy")
-    if not (shown := found.summarized()):
+    if not (shown := found.summarized()) and not found.precaution:
         return head
     items = [
         e(
             "li",
             e("bdi", _LABELS.get(problem.kind.level, "") + shortened(problem.text(found.timestamp_ms), TEXT_MAX)),
             e("small", *_members(problem, address)) if problem.subjects[0].topic is not None else None,
-            e("small", *with_code(shortened(problem.explanation.repair, TEXT_MAX)), *_history(problem, address)),
+            e("small", *with_code(shortened(problem.explanation.repair, REPAIR_MAX)), *_history(problem, address)),
             class_=problem.kind.tone or problem.kind.level,
         )
         for problem in shown[:PROBLEMS_MAX]
     ]
     if left := len(shown) - len(items):
         items.append(e("li", e("small", *with_code(f"{and_more(left)}; `pykraft log diagnose` prints all"))))
-    return e("div", head, e("ul", *items, aria_label=title, tabindex=0), class_="problems")
+    first = e("small", f"Before any repair: {found.precaution}") if found.precaution else None
+    return e("div", head, first, e("ul", *items, aria_label=title, tabindex=0), class_="problems")
 
 
 def _summary(problems: Sequence[Problem]) -> Iterator[Element]:

@@ -81,10 +81,7 @@ def test_a_last_in_sync_replica_that_returns_with_an_empty_disk_is_reported(diag
     assert (found["empty-leader"]["topic"], found["empty-leader"]["offset"]) == ("orders", 28)
     assert (found["replaced-directory"]["broker"], found["replaced-directory"]["offset"]) == (2, 23)
     assert "broker 2" in found["empty-leader"]["text"]
-    assert (
-        "Restore the old disks of broker 2"
-        in diagnosed(KAFKAS / "empty-disk", 1, "--until", 26)["offline-partition"]["repair"]
-    )
+    assert "Stop broker 2 now:" in diagnosed(KAFKAS / "empty-disk", 1, "--until", 26)["offline-partition"]["repair"]
     [registered] = objects(capsys, "history", KAFKAS / "empty-disk", "--from", 23, "--until", 23)
     assert "new log directories" in registered["text"]
 

@@ -44,7 +44,7 @@ def test_an_offline_partition_is_traced_to_its_fenced_last_in_sync_replica(findi
     assert found["text"].endswith(
         "broker 15 was the last in-sync replica and is fenced; 16 is back but not in sync; 14 is fenced."
     )
-    assert found["repair"].startswith("Start broker 15.")
+    assert "Start broker 15 only with the old disks." in found["repair"]
     assert {(each["broker"], during(each)) for each in findings("fenced-broker")} == {(14, "kill 14"), (15, "kill 15")}
 
 

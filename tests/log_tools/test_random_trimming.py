@@ -73,9 +73,6 @@ class Story:
         for _ in range(draw.randint(0, 10)):
             self.act()
         self.replace_topic("last")
-        # A replica that stays in a lost directory looks like a failed disk, once the registration is trimmed.
-        for node in (each for each in BROKERS if self.model.brokers[each].runs):
-            self.model.assign_replicas(node)
         self.write()
 
     def write(self):
@@ -146,6 +143,9 @@ def is_event(finding):
 
 def check_states(found, whole):
     states = {subject(each): each for each in whole if not is_event(each)}
+    # Without the registration, a replica that stays in a replaced directory looks like one in a failed directory.
+    replaced = {each.broker for each in whole if each.kind == "replaced-directory"}
+    found = [each for each in found if not (each.broker in replaced and "failed or was replaced" in each.text)]
     assert Counter(subject(each) for each in found if not is_event(each)) == Counter(
         subject(each) for each in whole if not is_event(each)
     )
@@ -230,7 +230,7 @@ def check_history(trimmed, whole, start):
 @pytest.mark.parametrize("seed", seeds(1, nightly=30))
 def test_a_trimmed_log_has_the_states_of_the_whole_log_and_only_true_events(tmp_path, seed, caplog):
     early_elections = early_empty_leaders = 0
-    for number in range(10):
+    for number in range(30):
         draw = Random(f"{seed} {number}")
         story = Story(tmp_path / f"whole-{number}", draw)
         whole = open_log(story.log.path)

@@ -44,6 +44,7 @@ def test_the_offline_partition_is_the_first_problem_and_links_to_its_history(ser
     cause = page.locator(".problems li").first
     expect(cause).to_contain_text(re.compile("orders-7 has been offline since .*broker 15 was the last in-sync"))
     expect(cause).to_be_in_viewport(ratio=1)
+    expect(page.get_by_text("Before any repair: Start or restart broker 15 only")).to_be_in_viewport(ratio=1)
     check_readable(page)
     cause.get_by_role("link", name="orders-7").click()
     listed = page.locator(".moments")

@@ -17,7 +17,7 @@ from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Pro
 from pykraft.log_tools.diagnosis.quorum import no_leader
 from pykraft.log_tools.diagnosis.report import Diagnosis, diagnose
 from pykraft.log_tools.diagnosis.split import with_splits
-from pykraft.log_tools.formatting import clock
+from pykraft.log_tools.formatting import BAD, clock
 from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData
 
@@ -58,8 +58,11 @@ def run_diagnose(options: argparse.Namespace) -> int:
         raise UsageError("--min-insync-replicas must be at least 1")
     diagnosis = _of_quorum(options) if is_live(options) else _of_log(opened(options), options)
     if options.json:
-        for finding in diagnosis.findings(with_risks=options.risks):
+        findings = diagnosis.findings(with_risks=options.risks)
+        for finding in findings:
             print(msgspec.json.encode(finding).decode())
+        if diagnosis.precaution and not findings:
+            say(diagnosis.precaution)
         if diagnosis.lacks:
             say(_headline(diagnosis))
         if diagnosis.assumed:
@@ -131,6 +134,8 @@ def _print(found: Diagnosis) -> None:
     ):
         if level == PROBLEM or found.of_level(level):
             paint.paragraph(title, "title")
+        if level == PROBLEM and found.precaution:
+            paint.paragraph(f"Before any repair: {found.precaution}", BAD)
         for problem in found.of_level(level):
             paint.paragraph(problem.text(found.timestamp_ms), problem.kind.tone)
             if len(problem.subjects) > 1 and problem.subjects[0].topic is not None:

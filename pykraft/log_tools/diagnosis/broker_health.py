@@ -70,7 +70,8 @@ class BrokerHealth(NamedTuple):
     """The tracked state of one broker.
 
     `since` is the last change between fenced and unfenced. `starts` counts the incarnations since the broker was last
-    unfenced. `directories` are the registered log directories, and `failed` those that have failed since.
+    unfenced. `directories` are the registered log directories, and `failed` those that have failed since. From
+    `directories_since` on, the log shows each loss of a directory.
     """
 
     since: Mark
@@ -80,6 +81,7 @@ class BrokerHealth(NamedTuple):
     starts: Repeats | None = None
     shutdown: Mark | None = None
     failed: tuple[tuple[Uuid, Mark], ...] = ()
+    directories_since: Mark | None = None
 
 
 class Wave(NamedTuple):
@@ -167,7 +169,8 @@ class BrokerTracker:
         if before is not None and old.starts is None and (before.fenced or after.fenced):
             self._count_restart(key, before, old, mark)
         starts = repeated(old.starts, mark) if after.fenced else None
-        return BrokerHealth(old.since, mark, after.directories, old.stop, starts), lost
+        known = (old.directories_since or mark) if after.directories else None
+        return BrokerHealth(old.since, mark, after.directories, old.stop, starts, directories_since=known), lost
 
     def _count_restart(self, key: int, before: BrokerRegistration, old: BrokerHealth, mark: Mark) -> None:
         if not before.fenced and not before.in_controlled_shutdown:

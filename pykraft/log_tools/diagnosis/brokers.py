@@ -182,11 +182,11 @@ def _failed_directories(
         repair = (
             "Find that directory.id in the meta.properties of its log.dirs, repair or replace the disk, and restart."
         )
-        if names:
-            repair += " Before you replace the disk, read the findings about any of these partitions that are offline."
-        yield Explanation("failed-directory", "{has} had a failed log directory since {when}", cause, repair).of(
-            Subject(since, broker=broker.id)
-        )
+        predicate = "{has} had a failed log directory since {when}"
+        if directory not in dict(health.failed):
+            predicate = "{has} lacked a log directory, which failed or was replaced, since {when}"
+            repair += " If it was replaced, the broker only has to assign those replicas to its new directory."
+        yield Explanation("failed-directory", predicate, cause, repair).of(Subject(since, broker=broker.id))
 
 
 def _past(moment: Moment, broker: BrokerRegistration, event: Event, repeats: Repeats) -> Explanation | None:

@@ -37,7 +37,10 @@ class HealthTracker:
         self._set_voters(voters)
         for key, broker in image.brokers.items():
             shutdown = start if broker.in_controlled_shutdown else None
-            self.brokers.health[key] = BrokerHealth(start, start, broker.directories, shutdown=shutdown)
+            known = start if broker.directories and broker.incarnation_id != UNKNOWN_INCARNATION else None
+            self.brokers.health[key] = BrokerHealth(
+                start, start, broker.directories, shutdown=shutdown, directories_since=known
+            )
         self.partitions.review(image.topics_by_id.values(), image, start)
 
     def resume(self, partial: PartialImage, snapshot: MetadataImage, voters: VoterSet | None) -> None:

@@ -32,7 +32,8 @@ class PartitionHealth(NamedTuple):
     """An unhealthy partition, with the start of each condition, such as being offline.
 
     `last_leader` is the leader before the partition went offline. `emptied` lists the electable replicas whose brokers
-    restarted without the replica's log directory.
+    restarted without the replica's log directory. `earlier_states` has the last state in which each replica was in sync
+    under a leader, the latest first.
     """
 
     topic: str
@@ -44,6 +45,7 @@ class PartitionHealth(NamedTuple):
     reassigning: Mark | None
     last_leader: int
     emptied: tuple[int, ...]
+    earlier_states: tuple[PartitionRegistration, ...]
 
 
 class Loss(NamedTuple):
@@ -99,6 +101,7 @@ class PartitionTracker:
         """When each broker last lost a leadership."""
         self._under_replicated: dict[PartitionKey, tuple[int, int]] = {}
         self._conditions: dict[PartitionKey, _Conditions] = {}
+        self._earlier_states: dict[PartitionKey, tuple[PartitionRegistration, ...]] = {}
         self._recovered: dict[PartitionKey, tuple[int, PartitionRegistration]] = {}
         """The offset and state that `log recover` wrote, for each partition that no broker has led since."""
 
@@ -118,6 +121,7 @@ class PartitionTracker:
                     reassigning,
                     last_leader,
                     _still_empty(emptied, image),
+                    self._earlier_states.get(key, ()),
                 )
 
     def forget_events(self) -> None:
@@ -133,6 +137,7 @@ class PartitionTracker:
         """
         under_replicated, conditions, highest = self._under_replicated, self._conditions, self.min_isr.highest.get
         led_until_ms, last_dropped, last_drop_ms = self.led_until_ms, NO_LEADER, 0
+        earlier_states = self._earlier_states
         for offset, time_ms, topic, number, before, after in steps:
             isr, leader, was = after.isr, after.leader, before.isr
             size, is_plain = (
@@ -147,7 +152,8 @@ class PartitionTracker:
                 led_until_ms[before.leader] = time_ms
             elif size > len(was):
                 if is_plain and size == len(after.replicas):  # The most frequent change: all are in sync again.
-                    under_replicated.pop((topic.id, number), None)
+                    under_replicated.pop(key := (topic.id, number), None)
+                    earlier_states.pop(key, None)
                     continue
             else:
                 # A follower leaves many ISRs at one moment, and `on_drop` needs only the first of them.
@@ -161,7 +167,9 @@ class PartitionTracker:
             if not is_plain or size < highest(topic.name, _NOT_CACHED) or (leader not in was and leader != UNKNOWN):
                 self.add(topic, number, before, after, image, Mark(offset, time_ms))
             elif size < len(after.replicas):
-                under_replicated.setdefault((topic.id, number), (offset, time_ms))
+                under_replicated.setdefault(key := (topic.id, number), (offset, time_ms))
+                earlier = earlier_states.get(key)
+                earlier_states[key] = _with_latest(before, earlier) if earlier else (before,)
             else:
                 under_replicated.pop((topic.id, number), None)
 
@@ -197,6 +205,10 @@ class PartitionTracker:
                 self.outages[key] = Outages(topic.name, began, mark, last_leader, departure)
         if emptied and leader != NO_LEADER:  # A replica that has left the ISR returns only with all messages.
             emptied = tuple(each for each in emptied if each[0] != leader and each[0] in state.isr + state.elr)
+        if len(state.isr) == len(state.replicas):
+            self._earlier_states.pop(key, None)
+        elif before is not None and before.leader != NO_LEADER:
+            self._earlier_states[key] = _with_latest(before, self._earlier_states.get(key, ()))
         if state.is_under_replicated:
             self._under_replicated.setdefault(key, mark)
         else:
@@ -260,6 +272,7 @@ class PartitionTracker:
             for each in (self._under_replicated, self._conditions, self.unclean, self.empty_leaders, self.outages):
                 each.pop((topic.id, number), None)
             self._recovered.pop((topic.id, number), None)
+            self._earlier_states.pop((topic.id, number), None)
 
     def proven_directories(self, broker_id: int, image: PartialImage) -> set[Uuid]:
         """Return log directories that a broker had before its first registration in a trimmed log.
@@ -295,6 +308,18 @@ class PartitionTracker:
                     old = self._conditions.get(key, _NONE)
                     emptied = {**dict(old.emptied), broker.id: own if own in lost else lost[0]}
                     self._conditions[key] = old._replace(emptied=tuple(emptied.items()))
+
+
+def _with_latest(
+    latest: PartitionRegistration, earlier: tuple[PartitionRegistration, ...]
+) -> tuple[PartitionRegistration, ...]:
+    """Put `latest` first, and keep only those earlier states that are still the last with some replica in the ISR."""
+    kept, seen = [latest], {*latest.isr}
+    for state in earlier:
+        if not seen.issuperset(state.isr):
+            kept.append(state)
+            seen.update(state.isr)
+    return (*kept,)
 
 
 def _proven(since: Mark, known_from: int) -> Mark:

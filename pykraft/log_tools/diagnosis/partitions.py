@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from functools import cached_property
 from typing import Final, Literal, NamedTuple
 
 from pykraft.common.wording import counted, listed
-from pykraft.image.model import NO_LEADER, ConfigResource, PartitionRegistration, ResourceType
+from pykraft.image.model import ConfigResource, PartitionRegistration, ResourceType
 from pykraft.log_tools.changes import target_replicas
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.health import Moment
+from pykraft.log_tools.diagnosis.last_replicas import last_in_sync, may_run_empty, most_complete_first
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
 from pykraft.log_tools.diagnosis.partition_health import Departure, PartitionHealth
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
@@ -18,49 +18,9 @@ from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS
 from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, duration
 from pykraft.log_tools.partial_image import UNKNOWN
 
-_UNCLEAN_ELECTION: Final = "`kafka-leader-election --election-type unclean`"
-_LOSS_IF_EMPTY: Final = (
-    "can lose messages, or all of them if that broker is empty. In that case, stop it before the election, and start"
-    " another replica if there is one"
-)
 _AFTER_A_LOSS: Final = "Check consumers for offset resets, and produce the lost messages again."
-_EMPTIED: Final = (
-    "back with new log directories",
-    (
-        "Restore the old disks of {who} before the next start or restart: if an empty replica is elected, all"
-        " replicas delete their messages."
-    ),
-)
-_CANNOT_LEAD: Final = (
-    "running, but has not been elected",
-    (
-        "Run `kafka-leader-election --election-type preferred` only if the disks of {who} still have the partition's"
-        " messages: if an empty replica is elected, all replicas delete their messages."
-    ),
-)
-_MAY_BE_EMPTY: Final = (
-    "Stop {who}, or keep {who} stopped, unless you know that the disks there still have the partition's messages: if"
-    " an empty replica is elected, all replicas delete their messages. If they have, "
-)
-CHECK_DISKS_FIRST: Final = (
-    "Do not let {who} run before you have checked the disks there: if the last in-sync replica of an offline partition"
-    " returns empty, all replicas delete their messages."
-)
-"""Precedes any other advice to start one of the `brokers_that_may_be_empty`."""
-CHECK_DISKS_BEFORE_A_RESTART: Final = (
-    "Do not restart {who} before you know that the disks there still have the messages of the offline partitions: if"
-    " a last in-sync replica returns empty, all replicas delete their messages."
-)
-"""Precedes any other advice that needs a restart of one of the `brokers_that_may_be_empty`."""
+_START_WITH_DISKS: Final = "Start {who} only with the old disks."
 _LACKS_DIRECTORY: Final = "without the replica's log directory, which has failed or was removed"
-_LAST_LACKS_DIRECTORY: Final = (
-    _LACKS_DIRECTORY,
-    (
-        "Do not replace that disk of {who}: if a broker with an empty disk is elected, all replicas delete their"
-        " messages. Repair the disk, and restart."
-    ),
-)
-
 _THROTTLED: Final = "running but not in sync under a replication throttle"
 SIMILAR_PROBLEMS_MAX: Final = 3
 """If more than this many problems differ only in their brokers, they are merged into one summary."""
@@ -70,15 +30,13 @@ class _Replica(NamedTuple):
     """An out-of-sync replica, with the text fragments that describe it.
 
     `state` completes "broker N is ...". `repair` is a template with `{who}` for the broker. In a summary, `in_general`
-    replaces a `state` that names another broker. `may_be_empty` marks a replica whose broker can have lost the messages
-    of an offline partition.
+    replaces a `state` that names another broker.
     """
 
     broker: int
     state: str
     repair: str
     in_general: str = ""
-    may_be_empty: bool = False
 
 
 _Replicas = tuple[_Replica, ...]
@@ -110,11 +68,6 @@ def partition_problems(moment: Moment) -> Iterable[Problem]:
     return builder.problems()
 
 
-def brokers_that_may_be_empty(moment: Moment) -> frozenset[int]:
-    """Return the brokers that are a last in-sync replica of an offline partition, and can have lost its messages."""
-    return frozenset(_Builder(moment).may_be_empty)
-
-
 def assumption(setting: MinIsr) -> str | None:
     """Return `min.insync.replicas=N` if the value is assumed, or None if it comes from the log."""
     return f"{MIN_ISR}={setting.value}" if setting.is_assumed else None
@@ -127,12 +80,6 @@ class _Builder:
         self._found: dict[Explanation, Problem] = {}
         self._by_facts: dict[Hashable, Problem] = {}
         self._shared = {key: each for each in shared_addresses(moment.image) for key in each.brokers}
-
-    @cached_property
-    def may_be_empty(self) -> set[int]:
-        """The brokers that can have lost the messages of an offline partition, also of a topic that is left out."""
-        offline = (health for health in self._moment.health.partitions.unhealthy(self._image) if health.offline)
-        return {each.broker for health in offline for each in self._last_replicas(health) if each.may_be_empty}
 
     def problems(self) -> list[Problem]:
         """Return the collected problems. Large groups that differ only in their brokers get a shared summary."""
@@ -202,46 +149,32 @@ class _Builder:
 
     def _examine_offline(self, health: PartitionHealth, since: Mark) -> None:
         state, brokers = health.state, self._moment.health.brokers.health
-        blocked = tuple(map(self._with_warning, self._last_replicas(health)))
-        others, running = [], []
-        for key in sorted({*state.replicas} - {each.broker for each in blocked}):
-            obstacle = self._obstacle(key, state)
+        last = tuple(self._last_replica(key, health) for key in last_in_sync(health))
+        others = []
+        for key in sorted({*state.replicas} - {each.broker for each in last}):
             is_back = key in brokers and brokers[key].since > since
-            reason, repair = obstacle or (f"{'back' if is_back else 'running'} but not in sync", "")
-            others.append(_Replica(key, reason, repair, may_be_empty=key in self.may_be_empty))
-            running += [] if obstacle else [key]
-        winners = tuple(key for key in running if key not in self.may_be_empty)
-        suspects = tuple(key for key in running if key in self.may_be_empty)
+            obstacle = self._obstacle(key, state) or (f"{'back' if is_back else 'running'} but not in sync", "")
+            others.append(_Replica(key, *obstacle))
         subject = Subject(since, health.topic, health.number)
-        added = self.add(subject, _offline, blocked, tuple(others), winners, suspects)
-        self._add_to_family(added, _many_offline, blocked, bool(winners), suspects)
-
-    def _last_replicas(self, health: PartitionHealth) -> _Replicas:
-        """Describe the last in-sync replicas of an offline partition."""
-        state = health.state
-        last = {*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER, UNKNOWN}
-        return tuple(self._last_replica(key, health) for key in sorted(last))
+        added = self.add(subject, _offline, last, tuple(others), most_complete_first(self._moment, health))
+        self._add_to_family(added, _many_offline, last, bool(others))
 
     def _last_replica(self, key: int, health: PartitionHealth) -> _Replica:
         if key in health.emptied:
-            return _Replica(key, *_EMPTIED, may_be_empty=True)
-        # This comes before the other obstacles, since the advice to start such a broker would delete the messages.
+            return _Replica(key, "back with new log directories", _START_WITH_DISKS)
         if self._lacks_directory(key, health.state):
-            return _Replica(key, *_LAST_LACKS_DIRECTORY, may_be_empty=True)
-        if (obstacle := self._obstacle(key, health.state)) is None:
-            return _Replica(key, *_CANNOT_LEAD, may_be_empty=True)
-        reason, repair = obstacle
-        if self._may_have_restarted(key, health.offline):
-            # No record has to prove a new disk, and Kafka elects the broker as soon as it is unfenced.
-            return _Replica(key, reason, _MAY_BE_EMPTY + repair[0].lower() + repair[1:], may_be_empty=True)
-        return _Replica(key, reason, repair)
-
-    def _may_have_restarted(self, key: int, offline: Mark | None) -> bool:
-        """Return whether broker `key` is starting, or may have registered since its partition went offline."""
-        if offline is None or not offline.time_ms:
-            return True
-        broker = self._moment.health.brokers.health.get(key)
-        return broker is not None and (broker.starts is not None or broker.registered > offline)
+            return _Replica(key, _LACKS_DIRECTORY, "Do not replace that disk of {who}: repair it, and restart.")
+        reason, repair = self._obstacle(key, health.state) or (
+            "running, but has not been elected",
+            "Run `kafka-leader-election --election-type preferred`.",
+        )
+        broker = self._image.brokers.get(key)
+        is_up = broker is not None and (
+            broker_state(broker) == UNFENCED or self._moment.health.brokers.health[key].starts is not None
+        )
+        return _Replica(
+            key, reason, repair if is_up and not may_run_empty(self._moment, key, health) else _START_WITH_DISKS
+        )
 
     def _lacks_directory(self, key: int, state: PartitionRegistration) -> bool:
         """Return whether the registration of broker `key` lacks the log directory of its replica."""
@@ -253,14 +186,8 @@ class _Builder:
 
     def _lagging_replica(self, key: int, health: PartitionHealth) -> _Replica:
         if obstacle := self._obstacle(key, health.state):
-            return self._with_warning(_Replica(key, *obstacle))
+            return _Replica(key, *obstacle)
         return _Replica(key, *self._slowness(key, health))
-
-    def _with_warning(self, replica: _Replica) -> _Replica:
-        """Warn before the advice to bring back a replica whose broker may be empty for another partition."""
-        if replica.broker in self.may_be_empty and not replica.may_be_empty:
-            return replica._replace(repair=f"{CHECK_DISKS_FIRST} {replica.repair}")
-        return replica
 
     def _obstacle(self, key: int, state: PartitionRegistration) -> tuple[str, str] | None:
         """Return (reason, repair advice) if the replica on broker `key` is out of service, else None."""
@@ -282,10 +209,7 @@ class _Builder:
         leader, image = health.state.leader, self._image
         if (shared := self._shared.get(leader)) is not None:
             cause = f"cut off from its leader, since {brokers_text(shared.brokers)} share the address {shared.address}"
-            repair = "Give each broker its own address in advertised.listeners."
-            if may_be_empty := sorted(self.may_be_empty.intersection(shared.brokers)):
-                repair = f"{CHECK_DISKS_BEFORE_A_RESTART.format(who=brokers_text(may_be_empty))} {repair}"
-            return cause, repair, ""
+            return cause, "Give each broker its own address in advertised.listeners.", ""
         for side, broker in enumerate((leader, key)):
             rates = (
                 image.configs.get(ConfigResource(ResourceType.BROKER, each), {}).get(THROTTLE_RATES[side])
@@ -320,7 +244,7 @@ def _repairs(replicas: _Replicas) -> str:
     return " ".join(repair.format(who=brokers_text(ids)) for repair, ids in reversed(_grouped(replicas, "repair")))
 
 
-def _offline(last: _Replicas, others: _Replicas, winners: tuple[int, ...], suspects: tuple[int, ...]) -> Explanation:
+def _offline(last: _Replicas, others: _Replicas, most_complete: tuple[int, ...]) -> Explanation:
     causes, repair = ["no replica is known to be in sync"], "Start all replicas."
     if last:
         role = "was the last in-sync replica" if len(last) == 1 else "were the last in-sync replicas"
@@ -329,38 +253,36 @@ def _offline(last: _Replicas, others: _Replicas, winners: tuple[int, ...], suspe
             [f"{brokers_text([each.broker for each in last])} {role} and {_are(last)} {states}"],
             _repairs(last),
         )
-    elif may_be_empty := [each.broker for each in others if each.may_be_empty]:
-        repair = f"{CHECK_DISKS_FIRST.format(who=brokers_text(may_be_empty))} {repair}"
+    choice = None
     if others:
         causes.append(_states(others, listed))
-    repair += _last_resort(last, " or ".join(map(str, winners)), suspects)
+        choice = "`kafka-dump-log` shows the last offset on each disk"
+        if len(others) == 1:
+            choice = f"broker {others[0].broker}"
+        elif most_complete:
+            choice = f"by the log, broker {', else '.join(map(str, most_complete))}, if it has its old disks; {choice}"
+    repair = f"{repair} {_last_resort(choice)}"
     return Explanation("offline-partition", "{has} been offline since {when}", "; ".join(causes), repair)
 
 
-def _last_resort(last: _Replicas, winner: str, suspects: tuple[int, ...]) -> str:
-    """Advise an unclean election, or return no text if no replica runs.
-
-    `winner` names the running replicas whose brokers are not suspected of being empty, and `suspects` are the other
-    running ones. Kafka prefers the `last` in-sync replicas even in such an election, so an empty one must not run.
-    """
-    if not winner and not suspects:
-        return ""
-    rivals, loss = {each.broker for each in last if each.may_be_empty}, "can lose messages"
-    if winner:
-        rivals.update(suspects)
-    else:
-        winner, loss = " or ".join(map(str, suspects)), _LOSS_IF_EMPTY
-    condition = "If that is impossible,"
-    if rivals:
-        condition = (
-            f"If no in-sync replica can return with the messages, stop {brokers_text(sorted(rivals))} first; then"
+def _last_resort(choice: str | None) -> str:
+    """Advise how to go on without the last in-sync replicas. `choice` names the successor, if there are others."""
+    if choice is None:
+        return (
+            "If the messages there are lost, no other replica has them: start the broker after all other repairs, and"
+            " run `kafka-leader-election --election-type preferred`."
         )
-    return f" {condition} {_UNCLEAN_ELECTION} elects {winner} and {loss}."
+    return (
+        f"If the messages there are lost, start the most complete other replica first ({choice}). Stop the brokers"
+        " before it in the replica list, and when they are fenced, run `kafka-leader-election --election-type unclean`"
+        " for that partition only. The messages that the new leader lacks are lost."
+    )
 
 
-def _many_offline(last: _Replicas, has_winner: bool, suspects: tuple[int, ...]) -> Explanation:
-    repair = _repairs(last) + _last_resort(last, "a replica that runs" if has_winner else "", suspects)
+def _many_offline(last: _Replicas, has_others: bool) -> Explanation:
+    choice = "`pykraft log diagnose --json` names it for each partition" if has_others else None
     cause = f"their last in-sync replicas cannot lead: {_states(last)}"
+    repair = f"{_repairs(last)} {_last_resort(choice)}"
     return Explanation("offline-partition", "{has} been offline since {when}", cause, repair)
 
 

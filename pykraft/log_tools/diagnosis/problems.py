@@ -199,12 +199,13 @@ class Problem(NamedTuple):
             name = f"{first.noun.capitalize()}s {listed(sorted(getattr(each, first.noun) for each in self.subjects))}"
         return self._sentence(name, when, is_plural=True)
 
-    def findings(self, now_ms: int) -> Iterator[Finding]:
+    def findings(self, now_ms: int, precaution: str) -> Iterator[Finding]:
         """Yield one Finding for each affected partition, topic or node, or for the cluster.
 
         The finding's text omits milliseconds, since its `timestamp_ms` has the exact time.
         """
         kind, _, _, repair, assumed = self.explanation
+        repair = f"{precaution} {repair}".lstrip()
         for affected in sorted(self.subjects, key=lambda subject: subject[1:]):
             yield Finding(
                 kind,

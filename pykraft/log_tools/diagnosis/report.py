@@ -10,8 +10,8 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER
 from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.diagnosis.brokers import broker_problems
-from pykraft.log_tools.diagnosis.disk_warnings import with_disk_warnings
 from pykraft.log_tools.diagnosis.health import HealthTracker, Moment
+from pykraft.log_tools.diagnosis.last_replicas import precaution
 from pykraft.log_tools.diagnosis.partitions import assumption, partition_problems
 from pykraft.log_tools.diagnosis.problems import KINDS, PROBLEM, Explanation, Finding, Problem
 from pykraft.log_tools.diagnosis.proven import proven_outages, proven_problems
@@ -43,6 +43,7 @@ class Diagnosis(NamedTuple):
 
     `assumed` names the settings that were assumed, `checked` what was examined, and `unchecked` what was not. For an
     incomplete text dump, `lacks` says what is missing, and `is_conclusive` is false if that could hide a problem.
+    `precaution` comes before every repair.
     """
 
     offset: int
@@ -53,6 +54,7 @@ class Diagnosis(NamedTuple):
     unchecked: str = ""
     lacks: str | None = None
     is_conclusive: bool = True
+    precaution: str = ""
 
     @property
     def verdict(self) -> str:
@@ -77,10 +79,11 @@ class Diagnosis(NamedTuple):
     def findings(self, *, with_risks: bool = False) -> list[Finding]:
         """Return one finding per problem and affected partition, topic or node.
 
-        `with_risks` also includes risks and past faults.
+        `with_risks` also includes risks and past faults. Each repair begins with the precaution, since it may be read
+        alone.
         """
         problems = (each for each in self.problems if with_risks or each.kind.level == PROBLEM)
-        return [finding for problem in problems for finding in problem.findings(self.timestamp_ms)]
+        return [finding for problem in problems for finding in problem.findings(self.timestamp_ms, self.precaution)]
 
 
 def diagnose(
@@ -161,6 +164,7 @@ def _of_excerpt(
                 for each in found.problems
             ],
             lacks=counted(missing, "record"),
+            precaution="",
             unchecked="outages of the quorum, and whether the missing records are NoOpRecords, as their times suggest",
         )
     return Diagnosis(
@@ -204,9 +208,7 @@ def diagnosis_of(
     moment = Moment(health, image, now_ms, topics, brokers)
     problems = [*partition_problems(moment), *broker_problems(moment), *broker_risks(moment), *topic_risks(moment)]
     problems += [each for each in quorum_problems(moment, view) if is_chosen is None or each.kind.level == PROBLEM]
-    voters = known_voters(moment, view)
-    problems += cluster_risks(moment, voters) if is_chosen is None else ()
-    problems = with_disk_warnings(problems, moment, voters)
+    problems += cluster_risks(moment, known_voters(moment, view)) if is_chosen is None else ()
     settings = (health.partitions.min_isr.configured(name, NO_LEADER, image) for name in topics)
     beside = [
         name for name, each in (("quorum-state", view.state), ("DescribeQuorum", view.described)) if each is not None
@@ -222,8 +224,9 @@ def diagnosis_of(
             ". If consumer groups hang, lower offsets.topic.replication.factor: __consumer_offsets does not exist,"
             f" and by default needs {_OFFSETS_REPLICAS} brokers"
         )
+    assumed = next(filter(None, map(assumption, settings)), None)
     return Diagnosis(
-        image.offset, now_ms, _sorted(problems), next(filter(None, map(assumption, settings)), None), checked, unchecked
+        image.offset, now_ms, _sorted(problems), assumed, checked, unchecked, precaution=precaution(moment)
     )
 
 
