@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.cli.main import main
 from pykraft.common.address import HostPort
 from pykraft.journal.file import read_journal
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
@@ -54,15 +55,26 @@ def test_a_paused_replay_can_be_advanced_over_http_and_supports_the_faults_journ
         assert [post(ready, "/replay/advance", {"until": each}) for each in (5, {"topi": "a"})] == [409, 400]
         with open_directly(ready["ui"], timeout=WAIT_S) as page:
             assert page.status == 200
-    assert "--isolate" not in replay.stderr
     with (tmp_path / "journal").open("rb") as file:
         assert any("NOT_CONTROLLER" in each.errors for each in read_journal(file, "journal"))
 
 
-def test_a_paced_replay_prints_each_change_and_warns_if_isolate_is_not_set():
+def test_a_paced_replay_prints_each_change():
     with started(*SERVE, "--from", "230", "--pace", "10000") as replay, broker_of(replay.ready):
         offsets = []
         while (event := json.loads(replay.line()))["event"] != "served":
             offsets += [event["offset"]] if event["event"] == "change" else []
     assert offsets == [231, 232, 233, 234, 235, 236, 237, 424, 426, 434]
-    assert "--isolate" in replay.stderr
+
+
+@pytest.mark.parametrize("words", [[], ["--isolate"], ["--no-isolate"]])
+def test_brokers_get_the_recorded_addresses_only_on_request(words, capsys):
+    def ports(*source):
+        assert main(["log", "image", *map(str, source)]) == 0
+        brokers = json.loads(capsys.readouterr().out)["brokers"].values()
+        return {each["port"] for broker in brokers for each in broker["listeners"].values()}
+
+    recorded = ports(SERVE[2])
+    with started(*SERVE, *words) as replay:
+        served = ports("--bootstrap-controller", replay.ready["listener"])
+    assert served & recorded == (recorded if "--no-isolate" in words else set())

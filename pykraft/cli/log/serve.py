@@ -14,9 +14,9 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `pykraft log serve`."""
     parser.epilog = (
         "examples:\n"
-        "  pykraft log serve /var/kafka/metadata --isolate --listen 127.0.0.1:9093\n"
-        "  pykraft log serve /var/kafka/metadata --isolate --from -10m --pace 60\n"
-        "  pykraft log serve /var/kafka/metadata --isolate --paused --control 127.0.0.1:8080\n"
+        "  pykraft log serve /var/kafka/metadata --listen 127.0.0.1:9093\n"
+        "  pykraft log serve /var/kafka/metadata --from -10m --pace 60\n"
+        "  pykraft log serve /var/kafka/metadata --paused --control 127.0.0.1:8080\n"
         "Start brokers with controller.quorum.voters=NODE_ID@HOST:PORT and the cluster id of the log; both are in the"
         " first line on stdout. Every registration and heartbeat is accepted, and nothing is written.\n"
         "Kafka's admin tools need no broker: give them the bootstrap_servers of that line."
@@ -31,9 +31,10 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
     )
     option(
         "--isolate",
-        action="store_true",
-        help="map the voters to this process, and other nodes to local ports at which nothing listens. Otherwise"
-        " brokers connect to the recorded addresses, which may be production's",
+        action=argparse.BooleanOptionalAction,
+        default=True,
+        help="map the voters to this process, and other nodes to local ports at which nothing listens (the default)."
+        " With --no-isolate, brokers join the recorded cluster if it runs, and can make it lose messages",
     )
     option(
         "--from",

@@ -31,10 +31,6 @@ from pykraft.testing.http.replay import REPLAY
 from pykraft.testing.http.serve import ControlSettings, serve_handle
 from pykraft.testing.replay_handle import Replay, excluded_broker
 
-NOT_ISOLATED: Final = (
-    "Brokers will connect to the recorded addresses of their peers and of the voters, which may be production's."
-    " --isolate maps all that --map-host does not."
-)
 NO_CLUSTER_ID: Final = (
     "Found no meta.properties with a cluster id for %s, so the replay has a new id, which its first event gives. For"
     " brokers that are formatted with the recorded id, give that id with --cluster-id."
@@ -58,8 +54,6 @@ async def serve(options: argparse.Namespace) -> None:
             edit(recorded, directory / "edited" / recorded.root.name, Edits(node_ids=ids))
             recorded = StoredLog.at(directory / "edited" / recorded.root.name)
         settings = _settings(options, recorded, hosts)
-        if not options.isolate:
-            log.warning(NOT_ISOLATED)
         sink = options.journal and stack.enter_context(closing(JournalFile(options.journal, "controller")))
         journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
         control = options.control and ControlSettings(options.control.host, options.control.port, token)
