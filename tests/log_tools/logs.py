@@ -133,3 +133,7 @@ def objects(capsys, *words, code=0):
     """Run a log command with --json and return its objects."""
     assert main(["log", *map(str, words), "--json"]) == code
     return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+
+
+UNCHECKED = tuple(f"--unchecked-broker={each}" for each in range(17))
+"""Lets `log recover` work from metadata logs alone, for the brokers of all sample logs."""

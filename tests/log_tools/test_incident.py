@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from pykraft.lab.process import EventProcess
-from tests.log_tools.logs import INCIDENT, objects
+from tests.log_tools.logs import INCIDENT, UNCHECKED, objects
 from tests.support.command import PYKRAFT
 
 STORY = json.loads((INCIDENT / "story.json").read_text())
@@ -120,7 +120,7 @@ def test_follow_continues_after_a_truncation_without_repeating_changes(tmp_path)
 
 def test_recover_builds_the_new_log_from_the_most_advanced_surviving_copy(tmp_path, capsys):
     options = "--to", tmp_path / "new", "--node-id", 3000, "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg"
-    [found] = objects(capsys, "recover", INCIDENT / "behind", LOG, *options)
+    [found] = objects(capsys, "recover", *UNCHECKED, INCIDENT / "behind", LOG, *options)
     assert (found["source"], found["old_voters"]) == (str(LOG), [3000, 3001, 3002])
     assert objects(capsys, "history", tmp_path / "new", "--until", found["last_offset"]) == objects(
         capsys, "history", LOG

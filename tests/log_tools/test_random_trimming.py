@@ -183,7 +183,7 @@ def conclusive_changes(trimmed):
     If a partition is still recovering and its ELR is unknown, an unclean election looks like one from the ELR.
     """
     topics, has_known_elr = trimmed.image().topics_by_id, set()
-    snapshot = trimmed.checkpoints[0].end.offset
+    snapshot = trimmed.reader.checkpoints[0].end.offset
     for offset, *_, record in trimmed:
         if isinstance(record, PartitionChangeRecord | PartitionRecord) and record.topic_id in topics:
             key = record.topic_id, record.partition_id

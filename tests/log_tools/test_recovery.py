@@ -27,7 +27,7 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.testing import controller
 from tests.client.live_readers import set_quota, until
-from tests.log_tools.logs import INCIDENT, objects
+from tests.log_tools.logs import INCIDENT, UNCHECKED, objects
 from tests.support.command import PYKRAFT
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -73,7 +73,7 @@ def test_the_recovered_log_extends_the_most_advanced_copy_with_a_higher_epoch(tm
     whole = segment(tmp_path / "successor").read_bytes()
     segment(tmp_path / "successor").write_bytes(whole + (439).to_bytes(8) + whole[8:30])
     before, target = contents(tmp_path), tmp_path / "new"
-    [found] = objects(capsys, "recover", *NODE_IDS, "--to", "new")
+    [found] = objects(capsys, "recover", *UNCHECKED, *NODE_IDS, "--to", "new")
     assert {path: data for path, data in contents(tmp_path).items() if target not in path.parents} == before
     assert (found["source"], found["node_id"], found["last_offset"]) == ("successor", 3001, 438)
     assert "The records of leader from offset 435 on" in found["losses"][2]
@@ -87,7 +87,7 @@ def test_the_recovered_log_extends_the_most_advanced_copy_with_a_higher_epoch(tm
 
 def test_recovery_changes_the_voter_set_one_voter_at_a_time(tmp_path, capsys):
     make_dynamic(tmp_path / "successor")
-    [found] = objects(capsys, "recover", "successor", "--to", "new", "--node-id", "3002")
+    [found] = objects(capsys, "recover", *UNCHECKED, "successor", "--to", "new", "--node-id", "3002")
     sets = [
         {voter.key for voter in VoterSet.decode(value)}
         for _, _, batch in pykraft.open_log("new").reader.batches()
@@ -109,7 +109,7 @@ def test_a_dynamic_quorum_recovered_from_a_snapshot_works_with_a_single_controll
         )
     segment(tmp_path / "old").unlink()
     port = free_port()
-    objects(capsys, "recover", "old", "--to", "new", "--node-id", 9, "--endpoint", f"127.0.0.1:{port}")
+    objects(capsys, "recover", *UNCHECKED, "old", "--to", "new", "--node-id", 9, "--endpoint", f"127.0.0.1:{port}")
     with controller(data_directory=tmp_path / "new", node_id=9, port=port) as c:
         set_quota([c.address], "bob")
         assert len(c.read(lambda image: image.client_quotas)) == 2
@@ -121,7 +121,7 @@ def test_three_controllers_recovered_from_the_same_log_form_a_static_quorum(has_
     ports = {node_id: free_port() for node_id in (3000, 3001, 3002)}
     voters = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in ports.items())
     for node_id in [3000] if has_run_alone else ports:
-        [found] = objects(capsys, "recover", "successor", "--to", node_id, "--node-id", node_id)
+        [found] = objects(capsys, "recover", *UNCHECKED, "successor", "--to", node_id, "--node-id", node_id)
     if has_run_alone:
         alone = {"port": ports[3000], "controller_quorum_voters": voters.partition(",")[0]}
         with controller(node_id=3000, data_directory=tmp_path / "3000", **alone) as c:
@@ -191,13 +191,13 @@ def test_the_directory_of_a_running_node_is_rejected(tmp_path):
 
 def test_recover_reports_an_open_metadata_transaction_as_lost(tmp_path, capsys):
     append(tmp_path / "leader", BeginTransactionRecord(), 438, 2)
-    [found] = objects(capsys, "recover", "leader", "--to", "new")
+    [found] = objects(capsys, "recover", *UNCHECKED, "leader", "--to", "new")
     assert "transaction from offset 438 on" in found["losses"][2]
 
 
 def test_cluster_and_node_id_are_found_from_within_the_log_directory(tmp_path, capsys, monkeypatch):
     monkeypatch.chdir(tmp_path / "leader" / METADATA_DIRECTORY)
-    [found] = objects(capsys, "recover", ".", "--to", tmp_path / "new")
+    [found] = objects(capsys, "recover", *UNCHECKED, ".", "--to", tmp_path / "new")
     assert (found["cluster_id"], found["node_id"]) == (CLUSTER_ID, 3001)
 
 
@@ -217,7 +217,7 @@ def test_recovery_succeeds_after_the_operator_repairs_a_corrupt_segment_as_the_e
     later.write_bytes(data[split.position :])
     if not has_snapshot:
         log.reader.checkpoints[0].path.unlink()
-    words = ["recover", "copy", "--to", "new", "--node-id", "3000", "--cluster-id", CLUSTER_ID]
+    words = ["recover", *UNCHECKED, "copy", "--to", "new", "--node-id", "3000", "--cluster-id", CLUSTER_ID]
     assert main(["log", *words]) == 2
     assert advice in capsys.readouterr().err
     split.path.write_bytes(data[: damaged.position])

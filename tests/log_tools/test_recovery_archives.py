@@ -15,7 +15,7 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from tests.log_tools.disks import messages, write_replica, write_segment
-from tests.log_tools.logs import Log, topic, topic_id
+from tests.log_tools.logs import UNCHECKED, Log, topic, topic_id
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 FUTURE = f"a-0.{'0f' * 16}-future"
@@ -129,7 +129,7 @@ def test_a_renamed_metadata_log_is_still_found(recover, tmp_path):
 
 def test_recover_uses_a_renamed_metadata_log_directory_if_there_is_no_other(tmp_path):
     (tmp_path / "c" / METADATA_DIRECTORY).rename("c/metadata")
-    assert main(["log", "recover", shutil.make_archive("c", "tar", "c"), "--to", "new", "--node-id=9"]) == 0
+    assert main(["log", "recover", shutil.make_archive("c", "tar", "c"), "--to", "new", "--node-id=9", *UNCHECKED]) == 0
 
 
 def test_recovery_trusts_a_segments_index_after_a_clean_shutdown(same, tmp_path):

@@ -18,7 +18,7 @@ from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.log_tools.disks import messages, write_offsets, write_replica, write_segment
-from tests.log_tools.logs import Log, change, config, objects, topic, topic_id
+from tests.log_tools.logs import UNCHECKED, Log, change, config, objects, topic, topic_id
 from tests.log_tools.recovery_operator import paste
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -64,7 +64,7 @@ def recovered(capsys, *inputs):
 def test_recovery_increases_the_next_producer_id_and_leader_epochs_and_keeps_other_metadata(log, capsys):
     log.add(ProducerIdsRecord(1, 0, 3000))
     old = pykraft.open_log("c").image()
-    found, image, state = recovered(capsys, "c")
+    found, image, state = recovered(capsys, "c", *UNCHECKED)
     assert image.producer_ids.next_producer_id == 1_000_003_000
     assert (state.leader_epoch, state.partition_epoch) == (100_000, 2)
     assert (state.replicas, state.isr, state.leader, state.directories) == ((1, 2), (1, 2), 1, (*DIRECTORIES,))
@@ -75,7 +75,7 @@ def test_recovery_increases_the_next_producer_id_and_leader_epochs_and_keeps_oth
 
 def test_recovery_aborts_an_open_metadata_transaction_before_appending_its_own_records(log, capsys):
     log.add(BeginTransactionRecord(), *topic("b", [1]), ProducerIdsRecord(1, 0, 7000))
-    _, image, state = recovered(capsys, "c")
+    _, image, state = recovered(capsys, "c", *UNCHECKED)
     assert (image.in_transaction, [*image.topics_by_name], state.leader_epoch) == (False, ["a"], 100_000)
     assert image.producer_ids.next_producer_id == 1_000_000_000
 
@@ -244,7 +244,7 @@ def test_an_empty_future_replica_is_discarded_if_the_current_replica_is_not_amon
     """If the future replica were kept, Kafka would load it, since the partition is assigned to its log directory."""
     future = future_replica(tmp_path, 0)
     write_meta_properties(future.parent, MetaProperties(CLUSTER_ID, 1, DIRECTORIES[0]))
-    found, _, _ = recovered(capsys, "c", "b1-second")
+    found, _, _ = recovered(capsys, "c", "b1-second", *UNCHECKED)
     assert (found["surplus_replicas"], len(found["unchecked_partitions"])) == ([str(future)], 1)
 
 
@@ -306,10 +306,18 @@ def test_recovery_disables_unclean_election_so_that_a_lagging_replica_cannot_bec
     assert "kafka-leader-election" not in " ".join(found["steps"])
 
 
-def test_recovery_from_metadata_logs_alone_says_that_no_message_was_checked(log, capsys):
-    assert main(["log", "recover", "c", "--to", "new", "--node-id", "9", "--lost-broker", "1"]) == 0
+def test_recovery_from_metadata_logs_alone_is_refused_until_each_broker_is_named(log, tmp_path, capsys):
+    assert refusal(capsys, "c").endswith(" --unchecked-broker 1 --unchecked-broker 2\n")
+    assert refusal(capsys, "c", "--unchecked-broker=1").endswith("with --unchecked-broker 2\n")
+    assert not (tmp_path / "new").exists()
+    assert main(["log", "recover", "c", "--to=new", "--node-id=9", "--lost-broker=1", "--unchecked-broker=2"]) == 0
     assert "No message was checked" in capsys.readouterr().out
     assert pykraft.open_log("new").image().partition(topic_id("a"), 0).isr == (2,)
+
+
+def test_an_unchecked_broker_does_not_waive_the_comparison_with_a_surveyed_replica(log, tmp_path, capsys):
+    replica(tmp_path, 1, 0, 5)
+    assert "no leader is safe for a-0" in refusal(capsys, "c", "b1", *UNCHECKED)
 
 
 def test_recovery_restores_topics_and_replicas_found_only_on_disk_but_not_deleted_topics(log, tmp_path, capsys):
@@ -357,7 +365,7 @@ def test_recovery_refuses_a_reformatted_metadata_directory(new_epoch, idle, has_
     if has_snapshot:
         empty.compact()
     if (new_epoch, idle) == (1, 0):  # This log is indistinguishable from a lagging copy.
-        assert recovered(capsys, "empty", "c")[0]["source"] == "c"
+        assert recovered(capsys, "empty", "c", *UNCHECKED)[0]["source"] == "c"
         return
     copies = objects(capsys, "compare", "empty", "c", code=1)
     assert [(each["cluster_id"], each["topics"], each["partitions"], each["most_advanced"]) for each in copies] == [
@@ -379,7 +387,7 @@ def test_recovery_accepts_a_lagging_log_copy_and_uses_the_most_advanced_one(is_c
     if is_compacted:
         log.compact()
     assert objects(capsys, "compare", "behind", "c")[1]["most_advanced"]
-    assert recovered(capsys, "behind", "c")[0]["source"] == "c"
+    assert recovered(capsys, "behind", "c", *UNCHECKED)[0]["source"] == "c"
 
 
 def test_recovery_lists_the_topics_that_exist_only_in_a_diverged_log_copy(log, tmp_path, capsys):
@@ -388,7 +396,7 @@ def test_recovery_lists_the_topics_that_exist_only_in_a_diverged_log_copy(log, t
     log.add(*topic("uncommitted", [1]))
     log.path, log.offset, log.epoch = tmp_path / "later" / METADATA_DIRECTORY, offset, 2
     log.idle(1)
-    assert recovered(capsys, "c", "later")[0]["lacking_topics"] == ["uncommitted"]
+    assert recovered(capsys, "c", "later", *UNCHECKED)[0]["lacking_topics"] == ["uncommitted"]
 
 
 def test_log_compare_reports_a_conflict_between_copies_with_different_cluster_ids(log, tmp_path, capsys):

@@ -534,7 +534,7 @@ def test_recovery_commands_stop_without_changing_files_after_an_operator_mistake
         shutil.copy("b2/meta.properties", DISKS[1])
     elif mistake == "another recovery":
         shutil.rmtree("new")
-        recover("c")
+        recover("c", "--unchecked-broker=1", "--unchecked-broker=2", "--unchecked-broker=3")
     elif mistake == "an unseen replica":
         replica(1, WHOLE, name="unseen")
     else:

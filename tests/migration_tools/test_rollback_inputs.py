@@ -43,7 +43,8 @@ def test_a_rollback_needs_many_znode_writes_only_if_log_recovery_greatly_raised_
         for each in m.brokers:
             each.stop()
         m.controller.kill()
-        assert main(["log", "recover", str(data), "--to", str(tmp_path / "new")]) == 0
+        unchecked = "--unchecked-broker=1", "--unchecked-broker=2"
+        assert main(["log", "recover", str(data), "--to", str(tmp_path / "new"), *unchecked]) == 0
         shutil.rmtree(data)
         shutil.copytree(tmp_path / "new", data)
         m.controller.start()

@@ -44,6 +44,15 @@ def add_recover(parser: argparse.ArgumentParser) -> None:
         help="a broker whose data is gone for good, except what LOG names; can be repeated",
     )
     option(
+        "--unchecked-broker",
+        type=int,
+        action="append",
+        default=[],
+        metavar="ID",
+        help="a broker that has its data but cannot be surveyed; its partitions can then lose acknowledged messages."
+        " Can be repeated",
+    )
+    option(
         "--node-id",
         type=int,
         metavar="ID",
@@ -112,7 +121,7 @@ def run_recover(options: argparse.Namespace) -> int:
 
 def _recovered(options: argparse.Namespace) -> Recovery:
     try:
-        inputs = Inputs.at(options.logs, partial(opened, options), options.lost_broker)
+        inputs = Inputs.at(options.logs, partial(opened, options), options.lost_broker, options.unchecked_broker)
         with Bar("read") as bar, naming(options.to, also_reads=True):
             return recover(inputs, options.to, Identity(options.node_id, options.cluster_id, options.endpoint), bar)
     except ConflictError as conflict:

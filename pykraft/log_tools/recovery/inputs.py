@@ -34,14 +34,22 @@ class Inputs(msgspec.Struct):
     surveyed: list[Disk] = []
     lost_brokers: Sequence[int] = ()
     """The brokers named with `--lost-broker`. Any of their data that is not among the inputs is treated as lost."""
+    unchecked_brokers: Sequence[int] = ()
+    """The brokers named with `--unchecked-broker`. The log's ISRs are trusted for partitions that only they have."""
 
     @classmethod
-    def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
+    def at(
+        cls,
+        paths: Sequence[Path],
+        opened: Callable[[Path], StoredLog],
+        lost_brokers: Sequence[int],
+        unchecked_brokers: Sequence[int],
+    ) -> Inputs:
         """Collect the metadata logs, survey files and data directories in `paths`.
 
         Not every path needs to have a metadata log. Raises PykraftError, OSError.
         """
-        inputs = cls(lost_brokers=lost_brokers)
+        inputs = cls(lost_brokers=lost_brokers, unchecked_brokers=unchecked_brokers)
         named = [(unpack(path), str(shown_path(path))) for path in paths]
         held = {path: [*surveys_below(path)] for path, _ in named}
         named += [(unpack(file), str(shown_path(file))) for files in held.values() for file in files]

@@ -42,7 +42,7 @@ from pykraft.log_tools.recovery.errors import RecoveryError
 from pykraft.log_tools.recovery.inputs import Inputs, without_repetitions
 from pykraft.log_tools.recovery.later_topics import known_topic_ids
 from pykraft.log_tools.recovery.plan import Plan
-from pykraft.log_tools.recovery.repairs import decide, has_partitions
+from pykraft.log_tools.recovery.repairs import decide, has_partitions, require_surveys
 from pykraft.log_tools.recovery.report import NAMES_SHOWN_MAX, Report
 from pykraft.log_tools.recovery.survey import Disk
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
@@ -161,6 +161,7 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
     disks = without_repetitions([*inputs.surveyed, *read_disks(metas, progress)])
     deleted = _deleted_topics(image, disks, logs, copies, progress)
     plan, report = decide(image, disks, inputs.lost_brokers, deleted)
+    require_surveys(report, inputs.unchecked_brokers)
     if has_partitions(image):
         _apply_and_check(image, disks, plan, deleted)
     batches = b"".join(_new_batches(content, voter, values + plan.records, best, epoch))

@@ -92,6 +92,19 @@ def decide(
     return planner.plan, planner.report
 
 
+def require_surveys(report: Report, waived: Collection[int]) -> None:
+    """Raise RecoveryError if a partition is unchecked because of a broker that the user has not `waived`."""
+    partitions = [each for each in report.unchecked_partitions if not {*each.brokers}.issubset(waived)]
+    if brokers := sorted({broker for each in partitions for broker in each.brokers}.difference(waived)):
+        raise RecoveryError(
+            f"no message of {some([*map(str, partitions)], NAMES_SHOWN_MAX)} was checked, so a replica that lacks"
+            " acknowledged messages could lead, and the others would truncate them. Run `pykraft log survey DIR… --to"
+            f" FILE` with all log.dirs of {brokers_text(brokers)}, and name the files here. If a broker has no further"
+            " data, give --lost-broker ID. Only if you cannot survey them, accept that risk with"
+            f" {' '.join(f'--unchecked-broker {each}' for each in brokers)}"
+        )
+
+
 class _Planner:
     """Collects the plan and the report of one recovery."""
 
@@ -201,8 +214,7 @@ class _Planner:
             f"no leader is safe for {some([*map(str, self._undecided)], NAMES_SHOWN_MAX)}: a replica that is not"
             " among the inputs may have more or fewer messages than the others. Run `pykraft log survey DIR… --to FILE`"
             f" with all log.dirs of {brokers_text(brokers)}, and name the files here. Only if a broker has no further"
-            f" data, confirm that with --lost-broker ID. Copies of the metadata log alone are accepted too, but then no"
-            f" message is checked{hints}"
+            f" data, confirm that with --lost-broker ID{hints}"
         )
 
     def _repaired(

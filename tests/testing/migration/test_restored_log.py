@@ -82,7 +82,8 @@ def test_dual_write_resumes_after_the_metadata_log_is_rebuilt_with_log_recover(k
         broker.kill()
     newest = shutil.move(directory, tmp_path / "newest")
 
-    printed = output_of("recover", older if is_older else newest, *disks.values(), "--to", directory)
+    unchecked = [f"--unchecked-broker={node}" for node in disks]  # The disks lack the topic `recent`.
+    printed = output_of("recover", older if is_older else newest, *disks.values(), *unchecked, "--to", directory)
     m.controllers.start()
     if is_older:
         c.wait_event("kafka_problem_avoided", problem="older-log", timeout_s=TIMEOUT_S)

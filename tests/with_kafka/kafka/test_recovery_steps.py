@@ -293,7 +293,7 @@ def test_recovery_during_a_migration_keeps_all_messages(tmp_path, kafka_class_pa
         create_and_write("during")
         broker.kill()
         controller.kill()
-        found = recover(capsys, data, "--to", tmp_path / "recovered")
+        found = recover(capsys, data, "--unchecked-broker", 1, "--to", tmp_path / "recovered")
         assert found["migration_state"] == "MIGRATION"
         assert offset_in_zookeeper() <= found["last_offset"]
         replace_directory(tmp_path / "recovered", data)
@@ -306,7 +306,7 @@ def test_recovery_during_a_migration_keeps_all_messages(tmp_path, kafka_class_pa
 
         broker.stop()
         controller.kill()
-        found = recover(capsys, tmp_path / "older", "--to", tmp_path / "unused")
+        found = recover(capsys, tmp_path / "older", "--unchecked-broker", 1, "--to", tmp_path / "unused")
         assert offset_in_zookeeper() > found["last_offset"]
         session = KazooClient(zookeeper)
         session.start()
