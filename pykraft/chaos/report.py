@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
@@ -13,6 +12,7 @@ import msgspec
 from pykraft.chaos.checks import Check
 from pykraft.chaos.evidence import KINDS, Kind
 from pykraft.chaos.findings import Finding, context_lines, merged
+from pykraft.common.junit import clean, document
 from pykraft.common.wording import and_more, counted
 
 SHOWN_OF_A_KIND_MAX: Final = 3
@@ -44,7 +44,6 @@ _SCOPES: Final[Mapping[Kind, str]] = {
     "repeated": "in the output",
 }
 """A qualifier that the report prints after a kind of finding to explain it, as in "lost (by brokers)"."""
-_NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 Line: TypeAlias = list[tuple[str, str]]
 """A report line as pairs of text and style. The style is bad, good, warn, quiet, title or empty."""
@@ -236,23 +235,15 @@ def junit_xml(reports: Sequence[ChaosReport]) -> bytes:
     """Return a `testsuite` for each run, with a `testcase` for each kind of finding."""
     root = ET.Element("testsuites", name="pykraft chaos")
     for report in reports:
-        suite = ET.SubElement(root, "testsuite", name=_in_xml(report.schedule), time=f"{report.duration_s:.3f}")
+        suite = ET.SubElement(root, "testsuite", name=clean(report.schedule), time=f"{report.duration_s:.3f}")
         for check in report.checks:
             kind = check.kind
-            case = ET.SubElement(suite, "testcase", classname=_in_xml(f"pykraft.chaos.{report.schedule}"), name=kind)
-            messages = [_in_xml(each.message) for each in report.findings if each.kind == kind]
+            case = ET.SubElement(suite, "testcase", classname=clean(f"pykraft.chaos.{report.schedule}"), name=kind)
+            messages = [clean(each.message) for each in report.findings if each.kind == kind]
             if check.result == "failed":
                 ET.SubElement(case, "failure", type=kind, message=messages[0]).text = "\n".join(messages)
             elif check.reason is not None:
                 tag = "error" if check.reason == report.no_verdict else "skipped"
-                ET.SubElement(case, tag, message=_in_xml(check.reason))
-        ET.SubElement(suite, "system-out").text = _in_xml(str(report))
-    for each in (root, *root):
-        tags = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
-        each.attrib.update({name: str(len(each.findall(f".//{tag}"))) for name, tag in tags.items()})
-    ET.indent(root)
-    return b'<?xml version="1.0" encoding="utf-8"?>\n' + ET.tostring(root, "unicode").encode() + b"\n"
-
-
-def _in_xml(text: str) -> str:
-    return _NOT_IN_XML.sub("\N{REPLACEMENT CHARACTER}", text)
+                ET.SubElement(case, tag, message=clean(check.reason))
+        ET.SubElement(suite, "system-out").text = clean(str(report))
+    return document(root)

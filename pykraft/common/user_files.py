@@ -5,12 +5,13 @@ from __future__ import annotations
 import codecs
 import gzip
 import io
+import json
 import os
 import zlib
 from collections.abc import Callable, Iterator
 from itertools import chain
 from pathlib import Path
-from typing import BinaryIO, Final, NamedTuple
+from typing import BinaryIO, Final
 
 from pykraft.errors import PykraftError
 
@@ -20,27 +21,10 @@ TEXT_BYTES_MAX: Final = 16 * MIB
 
 _CHUNK_BYTES: Final = MIB
 _GZIP_MAGIC: Final = b"\x1f\x8b"
-_MARKS: Final = (
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # Begins with the mark of UTF-16, so it comes first.
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
 
 
 class UserFileError(PykraftError):
     """A file that cannot be used. The message is one line that names the file and has none of its content."""
-
-
-class Encoding(NamedTuple):
-    """How a text was stored: the name of a codec, and the byte-order mark before the text."""
-
-    codec: str
-    mark: bytes = b""
-
-    def encode(self, text: str) -> bytes:
-        """Return the bytes of a file with this text."""
-        return self.mark + text.encode(self.codec)
 
 
 def size_text(size_bytes: int) -> str:
@@ -99,50 +83,37 @@ def _gunzipped(file: io.BufferedIOBase, bytes_max: int) -> bytes | None:
         raise OSError(f"the gzip data is damaged or incomplete ({error})") from error
 
 
-def decode(data: bytes, name: object, codec: str = "utf-8") -> tuple[str, Encoding]:
-    """Decode a file's bytes without changing line ends. Return the text, and the encoding for writing it back.
+def decode(data: bytes, name: object, codec: str = "utf-8", errors: str = "strict") -> str:
+    """Decode a file's bytes without changing line ends. `name` is the file's name for errors. Raises UserFileError.
 
-    UTF-16 and UTF-32 are detected. Any other file is decoded with `codec`, even if it has a UTF-8 byte-order mark.
-    `name` is the file's name for errors. Raises UserFileError.
+    `codec` applies to every file that is not UTF-16 or UTF-32, even if it begins with the byte-order mark of UTF-8.
     """
-    encoding = _encoding(data, codec)
-    body = data[len(encoding.mark) :]
+    if not (found := json.detect_encoding(data)).startswith("utf-8"):
+        codec = found
+    body = data.removeprefix(codecs.BOM_UTF8)
     try:
-        text = body.decode(encoding.codec)
+        text = body.decode(codec, errors)
     except UnicodeDecodeError as error:
-        line = body[: error.start].decode(encoding.codec).count("\n") + 1
-        raise UserFileError(f"{name}, line {line}, is not {encoding.codec.upper()} text: save it as UTF-8") from None
+        line = body[: error.start].decode(codec).count("\n") + 1
+        raise UserFileError(
+            f"{name}, line {line}, is not {codec.upper()} text: check the path, or save it as UTF-8"
+        ) from None
     if "\0" in text:
         raise UserFileError(f"{name} is not a text file, since it has zero bytes: check the path")
-    return text, encoding
+    return text
 
 
 def as_utf8(data: bytes, name: object) -> bytes:
     """Convert a file's content to UTF-8 without a byte-order mark. Raises UserFileError.
 
-    Content that is already UTF-8 is not validated.
+    Content that already has that form is neither copied nor validated.
     """
-    encoding = _encoding(data, "utf-8")
-    return data.removeprefix(encoding.mark) if encoding.codec == "utf-8" else decode(data, name)[0].encode()
-
-
-def _encoding(data: bytes, codec: str) -> Encoding:
-    for mark, marked in (*_MARKS, (codecs.BOM_UTF8, codec)):
-        if data.startswith(mark):
-            return Encoding(marked, mark)
-    # UTF-16 without a mark: every second byte of ASCII text is zero.
-    match [byte == 0 for byte in data[:4]]:
-        case [False, True, False, True]:
-            return Encoding("utf-16-le")
-        case [True, False, True, False]:
-            return Encoding("utf-16-be")
-    return Encoding(codec)
+    return data if json.detect_encoding(data) == "utf-8" else decode(data, name).encode()
 
 
 def read_text(path: Path, bytes_max: int = TEXT_BYTES_MAX) -> str:
     """Read a text file in UTF-8, UTF-16 or UTF-32. Lines of the result end with LF. Raises UserFileError."""
-    text, _ = decode(read_bytes(path, bytes_max), path)
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    return decode(read_bytes(path, bytes_max), path).replace("\r\n", "\n").replace("\r", "\n")
 
 
 def read_lines(
@@ -184,12 +155,11 @@ def _pieces(stream: BinaryIO, wait: Callable[[], None] | None) -> Iterator[bytes
 def _utf8_pieces(pieces: Iterator[bytes]) -> Iterator[bytes]:
     """Convert chunks of lines to UTF-8. No yielded chunk spans more than one line."""
     first = next(pieces, b"")
-    encoding = _encoding(first, "utf-8")
-    content = chain([first.removeprefix(encoding.mark)], pieces)
-    if encoding.codec == "utf-8":
+    codec, content = json.detect_encoding(first), chain([first.removeprefix(codecs.BOM_UTF8)], pieces)
+    if codec.startswith("utf-8"):
         yield from filter(None, content)
     else:
-        for text in codecs.iterdecode(content, encoding.codec, "replace"):
+        for text in codecs.iterdecode(content, codec, "replace"):
             yield from io.BytesIO(text.encode())
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator, Mapping, MutableMapping
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
-from pykraft.common.user_files import MIB, Encoding, decode, read_bytes
+from pykraft.common.user_files import MIB, decode, read_bytes
 from pykraft.config.errors import ConfigError
 
 PROPERTIES_BYTES_MAX: Final = 2 * MIB
@@ -42,9 +43,12 @@ class Properties(MutableMapping[str, str]):
     the text of the file.
     """
 
-    def __init__(self, text: str = "", name: object = "the properties", encoding: Encoding | None = None) -> None:
-        """Parse `text`; `name` is the file's name for errors. Raises ConfigError for a malformed Unicode escape."""
-        self.encoding = encoding or Encoding(LATIN_1)
+    def __init__(self, text: str = "", name: object = "the properties", saved: bytes | None = None) -> None:
+        """Parse `text`. Raises ConfigError for a malformed Unicode escape.
+
+        `name` is the file's name for errors, and `saved` is the file's content from which `text` was decoded.
+        """
+        self._saved = saved
         self._name = name
         self._entries = list(_entries(text, name))
         self._values = {entry.key: entry.value for entry in self._entries if entry.key is not None}
@@ -54,8 +58,8 @@ class Properties(MutableMapping[str, str]):
     @classmethod
     def read(cls, path: Path, codec: str = LATIN_1) -> Self:
         """Read a file. Unlike Java, skip a byte-order mark and decode UTF-16. Raises ConfigError, UserFileError."""
-        text, encoding = decode(read_bytes(path, PROPERTIES_BYTES_MAX), path, codec)
-        return cls(text, path, encoding)
+        saved = read_bytes(path, PROPERTIES_BYTES_MAX)
+        return cls(decode(saved, path, codec), path, saved)
 
     def __str__(self) -> str:
         return "".join(entry.lines for entry in self._entries)
@@ -64,7 +68,8 @@ class Properties(MutableMapping[str, str]):
         return f"Properties({', '.join(self)})"  # Values may be secrets.
 
     def __bytes__(self) -> bytes:
-        return self.encoding.encode(str(self))
+        """Return the file as it was saved or, after an edit, in the encoding that Kafka reads."""
+        return str(self).encode(LATIN_1, "backslashreplace") if self._saved is None else self._saved
 
     def as_kafka_reads(self) -> Properties:
         """Parse the file's bytes again as Kafka would: as Latin-1, with any byte-order mark in the first key."""
@@ -72,9 +77,10 @@ class Properties(MutableMapping[str, str]):
 
     def encoding_problem(self) -> str | None:
         """Return why Kafka would miss settings of this file, or None if Kafka reads them all."""
-        if self.encoding.codec != LATIN_1:
-            return f"is saved as {self.encoding.codec.upper()}, in which Kafka finds no setting"
-        if self.encoding.mark:
+        codec = json.detect_encoding(bytes(self))
+        if not codec.startswith("utf-8"):
+            return f"is saved as {codec.upper()}, in which Kafka finds no setting"
+        if codec == "utf-8-sig":
             found = self.as_kafka_reads()
             for key in self:
                 if found.get(key) != self[key]:
@@ -98,10 +104,11 @@ class Properties(MutableMapping[str, str]):
         elif self._values[key] != value:
             at = max(at for at, entry in enumerate(self._entries) if entry.key == key)
             self._entries[at] = _with_value(self._entries[at], value)
-        self._values[key] = value
+        self._values[key], self._saved = value, None
 
     def __delitem__(self, key: str) -> None:
         del self._values[key]
+        self._saved = None
         self._entries = [entry for entry in self._entries if entry.key != key]
 
     def _end_last_line(self) -> None:

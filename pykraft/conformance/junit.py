@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
-from typing import Final
 from xml.etree import ElementTree as ET
 
+from pykraft.common.junit import clean, document
 from pykraft.conformance.report import Report, Result, Verdict, differences, outcome, reason
 from pykraft.conformance.rows import table
 from pykraft.conformance.transcript import text_lines
 
-_NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-
 
 def junit_xml(report: Report) -> bytes:
     """Return a `testsuite` for each group with a `testcase` for each case. Warnings and notes go to `system-out`."""
-    root = ET.Element("testsuites", {"name": f"pykraft conformance {report.target.kind}", **_totals(report.cases)})
+    root = ET.Element("testsuites", name=f"pykraft conformance {report.target.kind}", time=_time(report.cases))
     causes = {id_: cause.title for cause in reversed(report.causes) if len(cause.cases) > 1 for id_ in cause.cases}
     for group in dict.fromkeys(each.group for each in report.cases):  # An endpoint's cases are sorted by urgency.
         group_results = [each for each in report.cases if each.group == group]
-        suite = ET.SubElement(root, "testsuite", {"name": f"{group} {report.groups[group]}", **_totals(group_results)})
+        suite = ET.SubElement(root, "testsuite", name=f"{group} {report.groups[group]}", time=_time(group_results))
         for result in group_results:
             case = ET.SubElement(
                 suite,
@@ -30,19 +27,11 @@ def junit_xml(report: Report) -> bytes:
                 time=f"{result.seconds:.3f}",
             )
             _add_outcome(case, result, causes.get(result.id))
-    ET.indent(root)
-    return b'<?xml version="1.0" encoding="utf-8"?>\n' + ET.tostring(root, "unicode").encode() + b"\n"
+    return document(root)
 
 
-def _totals(results: Iterable[Result]) -> dict[str, str]:
-    verdicts = [each.verdict for each in results]
-    return {
-        "tests": str(len(verdicts)),
-        "failures": str(verdicts.count(Verdict.FAIL)),
-        "errors": str(verdicts.count(Verdict.ERROR)),
-        "skipped": str(verdicts.count(Verdict.SKIP) + verdicts.count(Verdict.KNOWN)),
-        "time": f"{sum(each.seconds for each in results):.3f}",
-    }
+def _time(results: Iterable[Result]) -> str:
+    return f"{sum(each.seconds for each in results):.3f}"
 
 
 def _add_outcome(case: ET.Element, result: Result, cause: str | None) -> None:
@@ -72,8 +61,3 @@ def _add_outcome(case: ET.Element, result: Result, cause: str | None) -> None:
         case Verdict.PASS:
             if result.reason:
                 ET.SubElement(case, "system-out").text = clean(result.reason)
-
-
-def clean(value: str | None) -> str:
-    """Replace the characters that XML and HTML do not allow."""
-    return _NOT_IN_XML.sub("\N{REPLACEMENT CHARACTER}", value or "")

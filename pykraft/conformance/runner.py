@@ -95,13 +95,13 @@ class SelectionError(PykraftError, ValueError):
 class Selection:
     """The cases to run: those that match `run`, if given, and do not match `skip`.
 
-    Each entry is a case id, a group id, or a pattern such as `C-REG-*`. Cases of level KAFKA need `like_kafka`.
+    Each entry is a case id, a group id, or a pattern such as `C-REG-*`. Cases of level KAFKA need `release`.
     `allowed` has the flags that were given.
     """
 
     run: Sequence[str] = ()
     skip: Sequence[str] = ()
-    like_kafka: Release | None = None
+    release: Release | None = None
     strict: bool = False
     allowed: Collection[Option] = ()
 
@@ -114,7 +114,7 @@ class Selection:
         """Return why a selected case cannot run, or None if it can."""
         if not case.applies_to(release):
             return applicable(case.since, case.until)
-        if case.level is Level.KAFKA and self.like_kafka is None:
+        if case.level is Level.KAFKA and self.release is None:
             return "--like-kafka"
         return next((str(each) for each in case.options if each not in self.allowed), None)
 
@@ -147,8 +147,8 @@ class Selection:
         for name, patterns in ("--case", self.run), ("--skip", self.skip):
             for pattern in patterns:
                 yield from (name, pattern)
-        if self.like_kafka is not None:
-            yield from ("--release", str(self.like_kafka))
+        if self.release is not None:
+            yield from ("--release", str(self.release))
         if self.strict:
             yield "--strict"
         yield from (str(option) for option in self.allowed if not option.has_value)

@@ -108,7 +108,7 @@ async def run_suite(
             command=command(selection),
             target=facts,
             options={option.name.lower(): option in selection.allowed for option in Option}
-            | {"strict": selection.strict, "like_kafka": selection.like_kafka and str(selection.like_kafka)},
+            | {"strict": selection.strict, "like_kafka": selection.release and str(selection.release)},
             seconds=round(trio.current_time() - begun_s, 3),
             summary=summary(results),
             groups={group.id: group.title for group in groups},

@@ -13,6 +13,7 @@ from pykraft.config.values import is_enabled
 from pykraft.controller.configs.elr import elr_safety_records
 from pykraft.controller.copied_by_3_4 import repair_records
 from pykraft.controller.log_lines import LogLine
+from pykraft.controller.migration_differences import Difference
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.transactions import abort_transaction
@@ -170,7 +171,7 @@ def _is_to_be_finalized(ctx: OperationContext, image: MetadataImage, state: ZkMi
         raise ActivationError(f"{LogLine.CREATED_IN_KRAFT_MODE.text()} {remedy}")
     finalizes = state is ZkMigrationState.MIGRATION and version.is_migration_supported and not ctx.migration_enabled
     is_forced = is_enabled(ctx.config.properties.get(FINALIZE_FORCE, ""))
-    if finalizes and not is_forced and not ctx.config.like_kafka:
+    if finalizes and not is_forced and not ctx.config.differences.as_kafka(Difference.EARLY_FINALIZATION):
         _require_no_zk_broker(image)
     return finalizes
 

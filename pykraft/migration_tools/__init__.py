@@ -16,6 +16,7 @@ facts, and then judges them in pure functions.
   brokers at risk once the log is trimmed.
 * `orchestrator` restarts the nodes behind the same checks. `behaviour` records how the cluster behaved before, and
   compares it after each step.
+* `znode_check` is a second comparison of log and znodes, independent of the controller's code, for testing controllers.
 
 These invariants hold:
 

@@ -3,8 +3,17 @@
 from __future__ import annotations
 
 import enum
+from typing import Final
 
 from pykraft.errors import PykraftError
+
+_SHOWN_MAX: Final = 60
+
+
+def described(value: object) -> str:
+    """Return the type and the beginning of a wrong value, for the message of an error."""
+    text = repr(value)
+    return f"{type(value).__name__} {text if len(text) <= _SHOWN_MAX else text[:_SHOWN_MAX] + '...'}"
 
 
 class ProtocolError(PykraftError, ValueError):

@@ -13,7 +13,7 @@ import math
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias, TypeVar
 
-from pykraft.protocol.errors import EncodeError, JsonError
+from pykraft.protocol.errors import EncodeError, JsonError, described
 from pykraft.protocol.layout import NONE, Field, check_version, fields_by_name, layout
 from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.uuids import uuid_from_text, uuid_to_text
@@ -30,7 +30,6 @@ _RANGES: Final = {
     "int64": (-(2**63), 2**63 - 1),
 }
 _NOT_FINITE: Final = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
-_SHOWN_MAX: Final = 60
 
 
 def to_json(message: Message, version: int, *, records: bool = False) -> Json:
@@ -108,7 +107,7 @@ S = TypeVar("S", bound=AnyStruct)
 
 def _struct_from_json(cls: type[S], obj: object, version: int, path: str) -> S:
     if not isinstance(obj, dict):
-        raise JsonError(path, f"expected an object, got {_described(obj)}")
+        raise JsonError(path, f"expected an object, got {described(obj)}")
     fields = fields_by_name(cls)
     values = {}
     for name, item in obj.items():
@@ -130,7 +129,7 @@ def _from_json(obj: object, field: Field, version: int, path: str) -> Any:
         return None
     if field.is_array:
         if not isinstance(obj, list):
-            raise JsonError(path, f"expected an array, got {_described(obj)}")
+            raise JsonError(path, f"expected an array, got {described(obj)}")
         one = _element(field)
         return [_from_json(item, one, version, f"{path}[{number}]") for number, item in enumerate(obj)]
     if field.struct is not None:
@@ -146,13 +145,13 @@ def scalar_from_json(obj: object, kind: str, path: str) -> Any:
 def _integer(obj: object, kind: str, path: str) -> int:
     low, high = _RANGES[kind]
     if type(obj) is not int or not low <= obj <= high:
-        raise JsonError(path, f"expected {kind}, got {_described(obj)}")
+        raise JsonError(path, f"expected {kind}, got {described(obj)}")
     return obj
 
 
 def _bool(obj: object, _: str, path: str) -> bool:
     if not isinstance(obj, bool):
-        raise JsonError(path, f"expected true or false, got {_described(obj)}")
+        raise JsonError(path, f"expected true or false, got {described(obj)}")
     return obj
 
 
@@ -160,16 +159,16 @@ def _float(obj: object, _: str, path: str) -> float:
     if isinstance(obj, str) and obj in _NOT_FINITE:
         return _NOT_FINITE[obj]
     if isinstance(obj, bool) or not isinstance(obj, int | float):
-        raise JsonError(path, f"expected a number, got {_described(obj)}")
+        raise JsonError(path, f"expected a number, got {described(obj)}")
     try:
         return float(obj)
     except OverflowError:
-        raise JsonError(path, f"expected a float64, got {_described(obj)}") from None
+        raise JsonError(path, f"expected a float64, got {described(obj)}") from None
 
 
 def _string(obj: object, _: str, path: str) -> str:
     if not isinstance(obj, str):
-        raise JsonError(path, f"expected a text, got {_described(obj)}")
+        raise JsonError(path, f"expected a text, got {described(obj)}")
     return obj
 
 
@@ -197,8 +196,3 @@ _SCALARS: Final[dict[str, Callable[[object, str, str], Any]]] = {
     "bytes": _bytes,
     "records": _bytes,
 }
-
-
-def _described(obj: object) -> str:
-    text = repr(obj)
-    return f"{type(obj).__name__} {text if len(text) <= _SHOWN_MAX else text[:_SHOWN_MAX] + '...'}"

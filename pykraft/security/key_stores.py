@@ -156,7 +156,7 @@ def _read_pem(settings: SecuritySettings, store: str, inline: str, kind: str) ->
     source = _source(settings, store, inline)
     data = None if settings.is_set(inline) else settings.read_file(f"{store}.location")
     try:
-        return pem_blocks(settings.get(inline) if data is None else decode(data, source, "latin-1")[0], kind)
+        return pem_blocks(settings.get(inline) if data is None else decode(data, source, "latin-1"), kind)
     except (ValueError, UserFileError):
         raise SecurityError(f"{source} is not PEM: check the type of the store, and that no line is missing") from None
 

@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pykraft.common.user_files import UserFileError, decode
+from pykraft.common.user_files import decode
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.security.jaas import LoginModule, expand_properties, parse_jaas, parse_jaas_file
 from pykraft.security.settings import LOGIN_FILE, SecurityError, SecuritySettings
@@ -82,10 +82,7 @@ def file_context(config: KafkaConfig, *sections: str) -> LoginContext | None:
         return None
     file = config.shown(LOGIN_FILE)
     data = SecuritySettings(config).read_file(LOGIN_FILE)
-    try:
-        text, _ = decode(data, file)
-    except UserFileError:  # Java replaces what is not UTF-8, such as a comment in Latin-1.
-        text, _ = decode(data.decode(errors="replace").encode(), file)
+    text = decode(data, file, errors="replace")  # Java replaces what is not UTF-8, such as a comment in Latin-1.
     found = parse_jaas_file(text, file)
     section = next((name for name in sections if name in found), None)
     if section is None:

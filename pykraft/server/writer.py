@@ -19,6 +19,7 @@ import trio
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
 from pykraft.controller.heartbeats import BrokerHeartbeatManager, SessionChange
+from pykraft.controller.migration_differences import Difference
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.errors import PykraftError
 from pykraft.image.delta import MetadataDelta
@@ -335,7 +336,9 @@ class Writer:
                 self._heartbeats.apply(task.on_timeout(ctx), ctx.monotonic_ms)
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"{task.name} waited longer than its timeout")
         in_premigration = self._image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
-        awaits_copy = in_premigration and (ctx.migration_enabled or ctx.config.like_kafka)  # Difference.PRE_MIGRATION
+        awaits_copy = in_premigration and (
+            ctx.migration_enabled or ctx.config.differences.as_kafka(Difference.PRE_MIGRATION)
+        )
         if awaits_copy and not task.runs_in_premigration:
             log.info("Cannot run write operation %s in pre-migration mode. Returning NOT_CONTROLLER.", task.name)
             raise ApiError(ErrorCode.NOT_CONTROLLER, "The controller is in pre-migration mode.")

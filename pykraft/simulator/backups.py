@@ -22,7 +22,7 @@ from pykraft.simulator.disk import Disk, Record
 from pykraft.simulator.invariants import Invariants
 from pykraft.simulator.migration import MigrationSimulation
 from pykraft.simulator.simulation import Node
-from pykraft.simulator.zookeeper_facts import first_difference
+from pykraft.simulator.zookeeper_facts import Comparison
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.small_cluster import BROKERS
 
@@ -296,7 +296,8 @@ class BackupSimulation(MigrationSimulation):
 
         Brokers and clients are not compared, since they know of changes that a restored log lacks.
         """
-        return await self._active()[0].writer.read(lambda image: first_difference(image, self._zookeeper.tree))
+        comparison = await self._active()[0].writer.read(lambda image: Comparison(image, self._zookeeper.tree))
+        return await comparison.first_difference()
 
 
 def _copied(backup: Backup) -> Backup:

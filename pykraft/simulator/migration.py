@@ -32,7 +32,7 @@ from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.process import Process
 from pykraft.simulator.simulation import QUORUM_SIZES, Faults, Node, Simulation
 from pykraft.simulator.zookeeper import Session
-from pykraft.simulator.zookeeper_facts import first_difference
+from pykraft.simulator.zookeeper_facts import Comparison
 from pykraft.zookeeper.fake.server import Fault, FaultKind
 from pykraft.zookeeper.fake.small_cluster import BROKERS, TOPICS, small_zookeeper
 
@@ -308,16 +308,17 @@ class MigrationSimulation(Simulation):
         Raises InvariantError if an acknowledged topic creation or deletion is missing from the metadata log.
         """
 
-        def compare(image: MetadataImage) -> str | None:
+        def look(image: MetadataImage) -> tuple[Comparison, list[int]]:
             lost = self._client.what_is_lost(image)
             if lost:
                 raise InvariantError(f"{', '.join(sorted(lost))}: not as it was acknowledged")
-            if difference := first_difference(image, self._zookeeper.tree):
-                return difference
             ignorant = [each.broker_id for each in self._brokers if not each.knows(image)]
-            return f"broker {ignorant[0]} was not sent everything" if ignorant else None
+            return Comparison(image, self._zookeeper.tree), ignorant
 
-        return await self._active()[0].writer.read(compare)
+        comparison, ignorant = await self._active()[0].writer.read(look)
+        if difference := await comparison.first_difference():
+            return difference
+        return f"broker {ignorant[0]} was not sent everything" if ignorant else None
 
 
 class VirtualClock(trio.abc.Clock):

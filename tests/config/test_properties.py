@@ -71,7 +71,7 @@ def test_written_values_are_read_back():
         ),
         (
             codecs.BOM_UTF16_LE + "node.id=7\r\n".encode("utf-16-le"),
-            "is saved as UTF-16-LE, in which Kafka finds no setting",
+            "is saved as UTF-16, in which Kafka finds no setting",
         ),
         ("node.id=7\n".encode("utf-16-be"), "is saved as UTF-16-BE, in which Kafka finds no setting"),
     ],

@@ -82,7 +82,7 @@ async def run_cases(
         needs: dict[str, set[Need]] = {}
         changes = Changes(lambda: process.changes)
         async with kind.started(settings) as target:
-            selection = Selection(run=[run_only], like_kafka=RELEASE, strict=strict, allowed=list(Option))
+            selection = Selection(run=[run_only], release=RELEASE, strict=strict, allowed=list(Option))
             results = await run(
                 [_noting_needs(group, needs) for group in GROUPS], target, selection, watcher=changes, attempts=attempts
             )

@@ -134,7 +134,7 @@ def run_case(
             settings = Settings(
                 addresses,
                 cluster_id=nodes[0].cluster_id,
-                like_kafka=release,
+                release=release,
                 session_s=SESSION_MS / 1000,
                 seed=1 if listed is None else next(_seeds),  # Without some APIs, names and ids stay in use.
                 restart=partial(trio.to_thread.run_sync, nodes[0].restart),
@@ -143,7 +143,7 @@ def run_case(
             target.settings = replace(settings, timeout_s=timeout_s)
             if mutant is not None and mutant is not KEEPS_OPEN:
                 exits.enter_context(changed(nodes[-1], mutant))
-            selection = Selection(run=[case.id], like_kafka=release, strict=strict, allowed=list(Option))
+            selection = Selection(run=[case.id], release=release, strict=strict, allowed=list(Option))
             (result,) = await run([Group("C", "one case", [case])], target, selection, attempts=attempts)
             return result
 

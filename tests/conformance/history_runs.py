@@ -31,8 +31,8 @@ def history_results(controller, *names, release=None, **options):
     async def run_group():
         fields = {"addresses": [controller.address], "timeout_s": 30, "quiet_s": 0.01} | options
         fields["restart"] = partial(trio.to_thread.run_sync, controller.restart)
-        settings = Settings(cluster_id=controller.cluster_id, like_kafka=release, **fields)
-        selection = Selection(like_kafka=release, allowed=[Option.DISRUPTIVE] * settings.histories_fail_over)
+        settings = Settings(cluster_id=controller.cluster_id, release=release, **fields)
+        selection = Selection(release=release, allowed=[Option.DISRUPTIVE] * settings.histories_fail_over)
         return await run([GROUP], await Controller.find(settings), selection)
 
     with only_histories(*names):

@@ -59,11 +59,11 @@ def run_cases(
         yield zookeeper.connect()
 
     async def run_them() -> list[Result]:
-        selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=allowed)
+        selection = Selection(run=chosen, release=release, strict=True, allowed=allowed)
         settings = Settings(
             [node.address for node in nodes],
             cluster_id=c.cluster_id,
-            like_kafka=release,
+            release=release,
             seed=1,
             timeout_s=timeout_s,
             quiet_s=quiet_s,

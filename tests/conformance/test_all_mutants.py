@@ -42,13 +42,13 @@ async def failures(case: Case[Controller]) -> list[str]:
     async with pykraft.testing.async_controller(release=str(RELEASE), seed=1, **OPTIONS) as c:
         await c.restart()
         settings = Settings(
-            [c.address], like_kafka=RELEASE, seed=1, timeout_s=RESPONSE_TIMEOUT_S, session_s=SESSION_MS / 1000
+            [c.address], release=RELEASE, seed=1, timeout_s=RESPONSE_TIMEOUT_S, session_s=SESSION_MS / 1000
         )
         target = await Controller.find(settings)
         rule = ON.make(c.sync.rules, {**case.mutant, "optional": True})
         changes = Changes(lambda: rule.applied)
         # The cases of C-GEN share one run, so a mutant in its traffic may fail any of them.
-        selection = Selection(skip=["C-GEN"], like_kafka=RELEASE, strict=True, allowed=[Option.DISRUPTIVE])
+        selection = Selection(skip=["C-GEN"], release=RELEASE, strict=True, allowed=[Option.DISRUPTIVE])
         return changes.wrongly_blamed(await run(groups(), target, selection, watcher=changes))
 
 

@@ -42,7 +42,7 @@ async def test_the_suite_can_test_a_broker_that_the_user_starts_manually_when_pr
     settings = Settings(AttachedProcess(person.hear, person.confirm), tmp_path, RELEASE)
     async with Broker.started(settings) as broker:
         chosen = ["B-REG-01", "B-REG-08", "B-HB-03", "B-CON-01", "B-SHD-03"]
-        results = await run(groups(), broker, Selection(run=chosen, like_kafka=RELEASE))
+        results = await run(groups(), broker, Selection(run=chosen, release=RELEASE))
     assert {each.id: each.verdict for each in results} == dict.fromkeys(chosen, Verdict.PASS) | {
         "B-REG-08": Verdict.SKIP
     }

@@ -2,10 +2,10 @@
 
 import pytest
 
-from pykraft.conformance.controller.migration.broker_readings import announced_entity, announced_resource
-from pykraft.conformance.controller.migration.facts import DUAL_WRITTEN
 from pykraft.conformance.controller.migration.znodes import Znodes
-from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
+from pykraft.migration_tools.znode_check.broker_readings import announced_entity, announced_resource
+from pykraft.migration_tools.znode_check.facts import DUAL_WRITTEN
+from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 CREDENTIAL = "salt=YQ==,stored_key=Yg==,server_key=Yw==,iterations=4096"

@@ -48,7 +48,7 @@ def delete_unread_records(node, monkeypatch):
 
 
 async def test_a_snapshot_in_mid_run_replaces_the_batches_and_all_its_records_are_returned(node, monkeypatch):
-    target = await Controller.find(Settings([node.address], like_kafka=RELEASE))
+    target = await Controller.find(Settings([node.address], release=RELEASE))
     async with target.case():
         log = target.log = MetadataLog(target.send, target.log.leader_epoch, AFTER_FIRST_RECORD)
         await target.fenced_broker()
@@ -109,7 +109,7 @@ def test_a_snapshot_id_in_place_of_records_fails_a_fetch_case_only_if_the_log_st
 
 
 async def test_the_leader_change_case_ignores_control_batches_from_before_a_snapshot(node, monkeypatch):
-    target = await Controller.find(Settings([node.address], like_kafka=RELEASE))
+    target = await Controller.find(Settings([node.address], release=RELEASE))
     former_leader = LeaderChangeMessage(leader_id=target.quorum.leader_id + 1).encode(0)
     async with target.case():
         target.log.control_batches += iter_batches(batch([former_leader], flags=CONTROL_ATTRIBUTE, key=LEADER_CHANGE))

@@ -55,5 +55,5 @@ def test_the_command_documented_for_each_rule_selects_its_case_with_all_required
         options = parser.parse_args(shlex.split(command(case).replace("HOST:PORT", "127.0.0.1:9093"))[1:])
         selected = selection(options, groups)
         assert selected.run == [case.id]
-        assert selected.missing(case, selected.like_kafka or case.since) is None, case.id
+        assert selected.missing(case, selected.release or case.since) is None, case.id
         assert getattr(options, "mode", None) == {"C": None, "B": "kraft", "Z": "zookeeper"}[case.id[0]]

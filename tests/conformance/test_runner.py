@@ -29,7 +29,7 @@ async def test_a_verdict_depends_on_the_cases_level_and_the_options() -> None:
     passed, failed, skipped = Verdict.PASS, Verdict.FAIL, Verdict.SKIP
     usual = {"01": passed, "02": failed, "03": Verdict.WARN, "04": skipped, "05": skipped, "06": skipped, "07": skipped}
     assert await verdicts(Selection()) == usual
-    more = Selection(strict=True, like_kafka=LIKE_KAFKA, allowed=[Option.DISRUPTIVE])
+    more = Selection(strict=True, release=LIKE_KAFKA, allowed=[Option.DISRUPTIVE])
     assert await verdicts(more) == usual | {"03": failed, "04": passed, "07": passed}
 
 

@@ -61,7 +61,7 @@ def results_of(c, chosen=(), **options):
     async def run_all():
         settings = Settings([c.address], c.cluster_id, RELEASE, seed=1, session_s=SESSION_MS / 1000, **options)
         # The sessions of C-TIM would take ten seconds.
-        selection = Selection(chosen, ["C-TIM-0[1-357]"], like_kafka=RELEASE, allowed=[Option.DISRUPTIVE])
+        selection = Selection(chosen, ["C-TIM-0[1-357]"], release=RELEASE, allowed=[Option.DISRUPTIVE])
         return await run(groups(), await Controller.find(settings), selection)
 
     return trio.run(run_all)

@@ -41,11 +41,9 @@ def test_the_controller_cases_pass_after_repeated_restarts(voters):
     async def run_them():
         addresses = [node.address for node in quorum.controllers.values()]
         restart = partial(trio.to_thread.run_sync, restart_leader, quorum)
-        settings = Settings(
-            addresses, like_kafka=RELEASE, timeout_s=TIMEOUT_S, restart=restart, histories_fail_over=True
-        )
+        settings = Settings(addresses, release=RELEASE, timeout_s=TIMEOUT_S, restart=restart, histories_fail_over=True)
         allowed = [Option.DISRUPTIVE, Option.RESTART_COMMAND]
-        selection = Selection(skip=["C-MIG", TIMED], like_kafka=RELEASE, strict=True, allowed=allowed)
+        selection = Selection(skip=["C-MIG", TIMED], release=RELEASE, strict=True, allowed=allowed)
         return await run(groups(), await Controller.find(settings), selection)
 
     with pykraft.testing.quorum(voters, release=str(RELEASE), seed=2) as quorum:

@@ -168,18 +168,18 @@ def a_successor_sends_brokers_only_what_changes(patch: pytest.MonkeyPatch) -> No
     patch.setattr(BrokerChannels, "publish_full", publish_full)
 
 
-@mutant(1, violation="'ACL'")
+@mutant(1, violation="ZooKeeper lacks ACL")
 def no_acl_is_written(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(zk_planner, "_resource", lambda acl: None)
 
 
-@mutant(1, violation="'quota'")
+@mutant(1, violation="ZooKeeper lacks quota")
 def the_planner_knows_no_quotas(patch: pytest.MonkeyPatch) -> None:
     usual = client_entities.properties
     patch.setattr(client_entities, "properties", lambda quotas, credentials: usual({}, credentials))
 
 
-@mutant(1, violation="'token'")
+@mutant(1, violation="ZooKeeper lacks delegation token")
 def no_token_is_written(patch: pytest.MonkeyPatch) -> None:
     for method in ("_tokens_delta", "_reconcile_tokens"):
         patch.setattr(ZkPlanner, method, lambda *_: [])

@@ -13,9 +13,9 @@ from typing import Final
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
-from pykraft.broker.transactions.records import by_topic
 from pykraft.broker.transactions.transaction import VERSION_2, PartitionName, Producer
 from pykraft.broker.transactions.verifier import OF_BROKERS_SINCE
+from pykraft.common.partitions import by_topic
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.consumer.group import ConsumerGroup
-from pykraft.broker.groups.consumer.state import by_topic
 from pykraft.broker.groups.consumer_environment import enabled_environment
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.registry import handles
+from pykraft.common.partitions import by_topic
 from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import TopicPartition

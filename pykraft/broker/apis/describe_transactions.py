@@ -10,7 +10,7 @@ from __future__ import annotations
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id
-from pykraft.broker.transactions.records import by_topic
+from pykraft.common.partitions import by_topic
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey

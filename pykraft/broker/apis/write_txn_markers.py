@@ -14,8 +14,8 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.replica_manager import AFTER_APPEND, wait_for_commits
 from pykraft.broker.settings import number
 from pykraft.broker.storage.record_batch import Marker
-from pykraft.broker.transactions.records import by_topic
 from pykraft.broker.transactions.transaction import VERSION_2, PartitionName
+from pykraft.common.partitions import by_topic
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey

@@ -13,8 +13,8 @@ import trio
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.storage.record_batch import Marker
 from pykraft.broker.transactions.peer_pool import PeerPool
-from pykraft.broker.transactions.records import by_topic
 from pykraft.broker.transactions.transaction import PartitionName
+from pykraft.common.partitions import by_topic
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import NO_LEADER
 from pykraft.protocol.errors import ErrorCode

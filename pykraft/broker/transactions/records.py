@@ -2,20 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from pykraft.broker.coordinator.records import KeyAndValue, decode_versioned, encode_versioned
-from pykraft.broker.transactions.transaction import PartitionName, State, Transaction
+from pykraft.broker.transactions.transaction import State, Transaction
+from pykraft.common.partitions import by_topic
 from pykraft.protocol.messages.transaction_log_key import TransactionLogKey
 from pykraft.protocol.messages.transaction_log_value import PartitionsSchema, TransactionLogValue
-
-
-def by_topic(partitions: Iterable[PartitionName]) -> dict[str, list[int]]:
-    """Return the indexes of partitions by their topic."""
-    topics: dict[str, list[int]] = {}
-    for topic, index in sorted(partitions):
-        topics.setdefault(topic, []).append(index)
-    return topics
 
 
 def encode_record(transactional_id: str, transaction: Transaction, feature_level: int) -> KeyAndValue:

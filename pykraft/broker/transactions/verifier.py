@@ -19,8 +19,8 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.producer_state import Verification
 from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC
 from pykraft.broker.transactions.peer_pool import PeerPool
-from pykraft.broker.transactions.records import by_topic
 from pykraft.broker.transactions.transaction import PartitionName
+from pykraft.common.partitions import by_topic
 from pykraft.config.values import is_enabled
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import NO_LEADER

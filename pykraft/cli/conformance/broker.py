@@ -78,7 +78,7 @@ async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Grou
         settings = Settings(
             _process(options, directory),
             directory,
-            selected.like_kafka,
+            selected.release,
             options.timeout,
             options.quiet_period,
             zookeeper=options.zookeeper,

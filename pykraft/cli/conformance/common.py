@@ -92,7 +92,7 @@ def selection(options: argparse.Namespace, groups: Sequence[Group[T]]) -> Select
     selected = Selection(
         run=options.case,
         skip=options.skip,
-        like_kafka=None if options.release is None else Release.from_text(options.release),
+        release=None if options.release is None else Release.from_text(options.release),
         strict=options.strict,
         allowed=[each for each in Option if getattr(options, each.name.lower(), None)],
     )

@@ -100,7 +100,7 @@ async def _test_controller(options: argparse.Namespace) -> int:
         options.bootstrap_controller,
         brokers=options.bootstrap_server or (),
         cluster_id=options.cluster_id,
-        like_kafka=selected.like_kafka,
+        release=selected.release,
         timeout_s=options.timeout,
         quiet_s=options.quiet_period,
         session_s=options.session_timeout,

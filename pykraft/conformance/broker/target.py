@@ -77,7 +77,7 @@ class HiddenShutdown(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """How to test a broker. `directory` is for its data, and `like_kafka` is the release that it must match.
+    """How to test a broker. `directory` is for its data, and `release` is the release that it must match.
 
     `timeout_s` is the longest wait for a request or response once the broker has started, which may take
     `start_timeout_s`. `quiet_s` is how long a case waits to see that something does not happen.
@@ -85,7 +85,7 @@ class Settings:
 
     process: BrokerProcess
     directory: Path
-    like_kafka: Release | None = None
+    release: Release | None = None
     timeout_s: float = RESPONSE_TIMEOUT_S
     quiet_s: float = QUIET_PERIOD_S
     start_timeout_s: float = START_TIMEOUT_S
@@ -158,10 +158,10 @@ class Broker:
     async def started(cls, settings: Settings) -> AsyncIterator[Self]:
         """Run a controller of the broker's release, and yield the `Broker`, not yet started.
 
-        Without `like_kafka`, first starts the broker once to detect its release. Raises FailedError if it does not
+        Without `release`, first starts the broker once to detect its release. Raises FailedError if it does not
         register then.
         """
-        release = settings.like_kafka
+        release = settings.release
         if release is None:
             # Every release supports the lowest metadata.version.
             latest = next(each for each in reversed(RELEASES) if cls.MODE == "kraft" or each.has_zookeeper)

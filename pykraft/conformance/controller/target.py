@@ -105,14 +105,14 @@ ADMIN_APIS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """How to test a controller. `addresses` are controllers of one quorum, and `like_kafka` is the release to match.
+    """How to test a controller. `addresses` are controllers of one quorum, and `release` is the release to match.
 
     `timeout_s` is the response timeout. `quiet_s` is how long a case waits to see that something does not happen.
     """
 
     addresses: Sequence[str]
     cluster_id: str | None = None
-    like_kafka: Release | None = None
+    release: Release | None = None
     timeout_s: float = RESPONSE_TIMEOUT_S
     quiet_s: float = QUIET_PERIOD_S
     seed: int | None = None
@@ -156,11 +156,11 @@ class Controller:
         self.quorum = quorum
         self.versions = NodeApiVersions.of(versions)
         self.looks_like = _release_with(self.versions)
-        self.release = settings.like_kafka or self.looks_like or RELEASES[-1]
+        self.release = settings.release or self.looks_like or RELEASES[-1]
         """The Kafka release that decides which cases apply: the user's choice, else the detected one, else the
         latest.
         """
-        self._generation = settings.like_kafka or _generation(versions)
+        self._generation = settings.release or _generation(versions)
         self.is_migrating = versions.zk_migration_ready
         self.features = _broker_features(versions)
         self.random = random.Random(settings.seed)

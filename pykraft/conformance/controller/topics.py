@@ -283,7 +283,7 @@ async def names(controller: Controller) -> None:
 async def own_topic(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
     code: object = one_of(ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.INVALID_REQUEST)
-    if controller.settings.like_kafka is not None:
+    if controller.settings.release is not None:
         is_invalid = controller.release.refuses_own_topic_as_invalid
         code = ErrorCode.INVALID_REQUEST if is_invalid else ErrorCode.TOPIC_AUTHORIZATION_FAILED
     for entry in topic(METADATA_TOPIC), topic(METADATA_TOPIC, 3), assigned_topic(METADATA_TOPIC, brokers):

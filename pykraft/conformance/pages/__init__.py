@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from pykraft.conformance.junit import clean
+from pykraft.common.junit import clean
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.pages.case_page import case_page
 from pykraft.conformance.pages.overview import overview

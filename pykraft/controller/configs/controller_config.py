@@ -34,6 +34,7 @@ from pykraft.config.values import ConfigType
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.kafka_checks import invalid_values, kafka_rejection_reasons, out_of_range
 from pykraft.controller.configs.topic_definitions import topic_configs
+from pykraft.controller.migration_differences import DifferencePolicy
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
 
@@ -205,6 +206,11 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     properties: KafkaConfig = _NO_PROPERTIES
     like_kafka: bool = False
     """Whether a migration sends and writes what Kafka's controller does, with its known problems."""
+
+    @property
+    def differences(self) -> DifferencePolicy:
+        """The policy that obeys `like_kafka`, for code that reports no avoided problem."""
+        return DifferencePolicy(self.like_kafka)
 
     @property
     def voter_ids(self) -> tuple[int, ...]:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from pykraft.client.quorum import NodeClient, NodeRequestError
+from pykraft.common.partitions import by_topic
 from pykraft.migration_tools.behaviour import observer
 from pykraft.migration_tools.behaviour.listener import Listener, connected_to_listener
 from pykraft.migration_tools.behaviour.observation import Facts
@@ -160,7 +161,7 @@ async def _view(broker_id: int, topics: Sequence[str], node: NodeClient) -> Brok
 async def _end_offsets(leader_epochs: Mapping[PartitionKey, int], node: NodeClient) -> dict[PartitionKey, int]:
     topics = [
         offsets.ListOffsetsTopic(name, [offsets.ListOffsetsPartition(number, timestamp=_LATEST) for number in numbers])
-        for name, numbers in _by_topic(leader_epochs).items()
+        for name, numbers in by_topic(leader_epochs).items()
     ]
     request = offsets.ListOffsetsRequestData(_DEBUGGING_REPLICA, topics=topics)
     log_ends = {
@@ -175,7 +176,7 @@ async def _end_offsets(leader_epochs: Mapping[PartitionKey, int], node: NodeClie
 async def _epoch_ends(leader_epochs: Mapping[PartitionKey, int], node: NodeClient) -> dict[PartitionKey, int]:
     """Return the end offsets of these leader epochs, or -1, for the partitions that the broker leads."""
     topics = []
-    for name, numbers in _by_topic(leader_epochs).items():
+    for name, numbers in by_topic(leader_epochs).items():
         wanted = [epochs.OffsetForLeaderPartition(number, -1, leader_epochs[name, number]) for number in numbers]
         topics.append(epochs.OffsetForLeaderTopic(name, wanted))
     request = epochs.OffsetForLeaderEpochRequestData(topics=topics)
@@ -185,10 +186,3 @@ async def _epoch_ends(leader_epochs: Mapping[PartitionKey, int], node: NodeClien
         for partition in topic.partitions
         if not partition.error_code
     }
-
-
-def _by_topic(keys: Collection[PartitionKey]) -> dict[str, list[int]]:
-    numbers: dict[str, list[int]] = {}
-    for name, number in keys:
-        numbers.setdefault(name, []).append(number)
-    return numbers

@@ -8,7 +8,7 @@ from __future__ import annotations
 import struct
 from typing import Any, Final, NamedTuple, TypeVar
 
-from pykraft.protocol.errors import DecodeError, EncodeError
+from pykraft.protocol.errors import DecodeError, EncodeError, described
 from pykraft.protocol.layout import (
     FIXED,
     LENGTH_MAX,
@@ -272,7 +272,7 @@ class _Writer:
 
     def struct(self, cls: type[AnyStruct], value: object, path: str) -> bytes:
         if not isinstance(value, cls):
-            raise EncodeError(path, f"expected {cls.__name__}, got {_described(value)}")
+            raise EncodeError(path, f"expected {cls.__name__}, got {described(value)}")
         top = issubclass(cls, TopStruct)
         out = bytearray()
         known = []
@@ -298,7 +298,7 @@ class _Writer:
         try:
             fields = sorted([*known, *((tag, bytes(memoryview(content))) for tag, content in unknown)])
         except (TypeError, ValueError):
-            raise EncodeError(path, f"expected pairs of tag and bytes, got {_described(unknown)}") from None
+            raise EncodeError(path, f"expected pairs of tag and bytes, got {described(unknown)}") from None
         out = bytearray(_varint(len(fields)))
         last = -1
         for tag, content in fields:
@@ -333,7 +333,7 @@ class _Writer:
             return b"\x00" if compact else b"\xff\xff" if short else b"\xff\xff\xff\xff"
         if field.is_array:
             if not isinstance(value, list | tuple):
-                raise EncodeError(path, f"expected a list, got {_described(value)}")
+                raise EncodeError(path, f"expected a list, got {described(value)}")
             one = field._replace(is_array=False, nullable=NONE)
             content = b"".join(self.field(one, item, f"{path}[{number}]", compact) for number, item in enumerate(value))
             count = len(value)
@@ -347,16 +347,16 @@ class _Writer:
 
 def _fixed(kind: str, value: Any, path: str) -> bytes:
     if kind == "uuid" and (not isinstance(value, bytes) or len(value) != _PACKERS[kind].size):
-        raise EncodeError(path, f"expected the 16 bytes of a uuid, got {_described(value)}")
+        raise EncodeError(path, f"expected the 16 bytes of a uuid, got {described(value)}")
     try:
         return _PACKERS[kind].pack(value)
     except (struct.error, OverflowError):
-        raise EncodeError(path, f"expected {kind}, got {_described(value)}") from None
+        raise EncodeError(path, f"expected {kind}, got {described(value)}") from None
 
 
 def _text(value: object, path: str) -> bytes:
     if not isinstance(value, str):
-        raise EncodeError(path, f"expected a text, got {_described(value)}")
+        raise EncodeError(path, f"expected a text, got {described(value)}")
     try:
         return value.encode()
     except UnicodeEncodeError as error:
@@ -365,13 +365,5 @@ def _text(value: object, path: str) -> bytes:
 
 def _bytes(value: Any, path: str) -> bytes:
     if not isinstance(value, bytes | bytearray | memoryview):
-        raise EncodeError(path, f"expected bytes, got {_described(value)}")
+        raise EncodeError(path, f"expected bytes, got {described(value)}")
     return bytes(value)
-
-
-def _described(value: object) -> str:
-    text = repr(value)
-    return f"{type(value).__name__} {text if len(text) <= _SHOWN_MAX else text[:_SHOWN_MAX] + '...'}"
-
-
-_SHOWN_MAX: Final = 60

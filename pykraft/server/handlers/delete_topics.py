@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from pykraft.controller.errors import ApiError
+from pykraft.controller.migration_differences import Difference
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topics import delete_topics
 from pykraft.image.model import ZkMigrationState
@@ -39,17 +40,17 @@ def _place_error(
 @handles(ApiKey.DELETE_TOPICS, place_error=_place_error, forwardable=True)
 async def handle(context: RequestContext, request: DeleteTopicsRequestData) -> DeleteTopicsResponseData:
     quota = context.mutation_quota(STRICT_SINCE)
-    # Difference.PRE_MIGRATION: Kafka looks the topics up first, and finds none until the copy has begun.
-    like_kafka = context.services.config.like_kafka
+    # Kafka looks the topics up first, and finds none until the copy has begun.
+    as_kafka = context.services.config.differences.as_kafka(Difference.PRE_MIGRATION)
 
     def delete(ctx: OperationContext) -> ControllerResult[DeleteTopicsResponseData]:
-        if like_kafka and ctx.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and ctx.image.topics_by_id:
+        if as_kafka and ctx.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and ctx.image.topics_by_id:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "The controller is in pre-migration mode.")
         return delete_topics(ctx, request, context.api_version, context.authorize, quota)
 
     response = await context.services.writer.write(
         delete,
-        runs_in_premigration=like_kafka,
+        runs_in_premigration=as_kafka,
         name="deleteTopics",
         timeout_ms=request.timeout_ms,
     )

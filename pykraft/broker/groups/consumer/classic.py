@@ -9,9 +9,10 @@ from collections.abc import Iterable, Iterator
 from typing import Final, TypeVar
 
 from pykraft.broker.coordinator.records import encode_versioned
-from pykraft.broker.groups.consumer.state import ClassicProtocols, Ownership, State, Subscription, by_topic
+from pykraft.broker.groups.consumer.state import ClassicProtocols, Ownership, State, Subscription
 from pykraft.broker.groups.group import Group
 from pykraft.broker.groups.members import Member, select_protocol
+from pykraft.common.partitions import by_topic
 from pykraft.controller.errors import ApiError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicPartition

@@ -31,7 +31,6 @@ from pykraft.broker.groups.consumer.state import (
     Ownership,
     State,
     Subscription,
-    by_topic,
 )
 from pykraft.broker.groups.group import (
     MEMBER_ID_REQUIRED_SINCE,
@@ -45,6 +44,7 @@ from pykraft.broker.groups.group import (
 from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.patterns.syntax import compile_pattern
+from pykraft.common.partitions import by_topic
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage

@@ -10,15 +10,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from pykraft.broker.coordinator.records import KeyAndValue, decode_versioned, encode_versioned, version_of
-from pykraft.broker.groups.consumer.state import (
-    ClassicProtocols,
-    Matches,
-    MemberState,
-    Ownership,
-    State,
-    Subscription,
-    by_topic,
-)
+from pykraft.broker.groups.consumer.state import ClassicProtocols, Matches, MemberState, Ownership, State, Subscription
+from pykraft.common.partitions import by_topic
 from pykraft.image.model import TopicPartition
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import Message

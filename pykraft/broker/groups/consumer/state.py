@@ -10,7 +10,6 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from pykraft.image.model import TopicPartition
-from pykraft.protocol.uuids import Uuid
 
 JOIN_EPOCH: Final = 0
 LEAVE_EPOCH: Final = -1
@@ -139,11 +138,3 @@ class State(Struct):
         if self.matches:
             for pattern in self.matches.keys() - self.patterns:
                 del self.matches[pattern]
-
-
-def by_topic(partitions: Iterable[TopicPartition]) -> dict[Uuid, list[int]]:
-    """Group partitions by topic id, and return each topic's partition indexes in ascending order."""
-    topics: dict[Uuid, list[int]] = {}
-    for topic, index in sorted(partitions):
-        topics.setdefault(topic, []).append(index)
-    return topics

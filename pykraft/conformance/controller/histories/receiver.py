@@ -211,7 +211,7 @@ class JudgingReceiver:
         if breakdown or is_lost:
             await self._note_lost(step, entries, breakdown, took_s)
             return None
-        release = self.client.settings.like_kafka
+        release = self.client.settings.release
         prediction = Prediction(release, self.client.is_migrating, shared.shutdowns) if release and is_direct else None
         self._learn(await self._judge(step, entries, prediction), entries, sent_s)
         return response

@@ -9,10 +9,10 @@ import trio
 from msgspec.structs import astuple
 
 from pykraft.conformance.case import FailedError, SkippedError, expect
-from pykraft.conformance.controller.migration.facts import acl_path
 from pykraft.conformance.controller.migration.run import MigrationRun
 from pykraft.conformance.controller.migration.seeds import OPEN_CLUSTER, cluster_acl
 from pykraft.image.model import Acl
+from pykraft.migration_tools.znode_check.facts import acl_path
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData

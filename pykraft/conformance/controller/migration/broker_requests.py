@@ -33,7 +33,6 @@ from pykraft.conformance.controller.migration.broker_view import (
     LEADER_DURING_DELETE,
     BrokerView,
 )
-from pykraft.conformance.controller.migration.facts import SENT_PARTITIONS, Aspect
 from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.run import HOSTS, MigrationRun
 from pykraft.conformance.controller.migration.seeds import usual_topic
@@ -44,6 +43,7 @@ from pykraft.conformance.controller.situations import States, expect_fencing_in_
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.topics import add_partitions, create
 from pykraft.controller.releases import Release
+from pykraft.migration_tools.znode_check.facts import SENT_PARTITIONS, Aspect
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from msgspec.structs import astuple
 
-from pykraft.conformance.controller.migration.facts import Aspect, Facts
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration_tools.znode_check.facts import Aspect, Facts
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData

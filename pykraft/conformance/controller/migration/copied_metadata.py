@@ -11,17 +11,7 @@ from msgspec.structs import replace
 
 from pykraft.conformance.case import Level, SkippedError, defect, expect_equal, require
 from pykraft.conformance.controller.migration.acl_requests import COPIED
-from pykraft.conformance.controller.migration.facts import (
-    TOPICS,
-    Aspect,
-    Key,
-    credential_text,
-    differences,
-    entity_path,
-    escaped,
-    expect_none,
-    of_log,
-)
+from pykraft.conformance.controller.migration.expectations import expect_none
 from pykraft.conformance.controller.migration.mutants import miscopies
 from pykraft.conformance.controller.migration.run import MigrationRun
 from pykraft.conformance.controller.migration.seeds import (
@@ -39,11 +29,21 @@ from pykraft.conformance.controller.migration.seeds import (
 )
 from pykraft.conformance.controller.migration.steps import step
 from pykraft.conformance.controller.migration.takeover import copied_offsets
-from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
 from pykraft.controller.authorizer import PatternType
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import DelegationToken, ScramCredential, ZkMigrationState
+from pykraft.migration_tools.znode_check.facts import (
+    TOPICS,
+    Aspect,
+    Key,
+    credential_text,
+    differences,
+    entity_path,
+    escaped,
+    of_log,
+)
+from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord

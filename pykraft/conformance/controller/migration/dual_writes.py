@@ -32,9 +32,7 @@ from pykraft.conformance.controller.configs import (
 )
 from pykraft.conformance.controller.envelope import ANONYMOUS, PRINCIPAL, client_frame, forward, inner_response
 from pykraft.conformance.controller.migration.acl_requests import WRITTEN, create_acls, delete_acls
-from pykraft.conformance.controller.migration.broker_readings import announced_entity, announced_resource, resource_text
 from pykraft.conformance.controller.migration.broker_requests import ADDS_PARTITIONS_SINCE, create_topics, elect_leaders
-from pykraft.conformance.controller.migration.facts import DEFAULT, DUAL_WRITTEN, TOPICS, Aspect, entity_path
 from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.mutants import omits
 from pykraft.conformance.controller.migration.run import MigrationRun, Seed
@@ -57,6 +55,8 @@ from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.topics import CONFIGS, add_partitions, config_entries, create
 from pykraft.controller.authorizer import AclResourceType, PatternType
 from pykraft.image.model import Acl, ConfigResource, ResourceType
+from pykraft.migration_tools.znode_check.broker_readings import announced_entity, announced_resource, resource_text
+from pykraft.migration_tools.znode_check.facts import DEFAULT, DUAL_WRITTEN, TOPICS, Aspect, entity_path
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData

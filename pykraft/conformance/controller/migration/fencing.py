@@ -28,27 +28,20 @@ from pykraft.conformance.controller.migration.dual_writes import (
     offset,
     set_credentials,
 )
-from pykraft.conformance.controller.migration.facts import (
-    DUAL_WRITTEN,
-    ROWS_MAX,
-    SENT_PARTITIONS,
-    Aspect,
-    differences,
-    expect_none,
-    of_log,
-)
+from pykraft.conformance.controller.migration.expectations import ROWS_MAX, expect_none
 from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.run import MigrationRun
 from pykraft.conformance.controller.migration.seeds import similar_acls
 from pykraft.conformance.controller.migration.steps import again, step
 from pykraft.conformance.controller.migration.takeover import names_epochs
-from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
 from pykraft.conformance.controller.quorum_requests import describe
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.timeouts import force_election
 from pykraft.conformance.controller.topics import CONFIGS, config_entries, create
 from pykraft.controller.authorizer import PatternType
 from pykraft.image.model import Acl, ResourceType
+from pykraft.migration_tools.znode_check.facts import DUAL_WRITTEN, SENT_PARTITIONS, Aspect, differences, of_log
+from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.zookeeper import paths
 
 RIVAL_ID: Final = 999_999

@@ -19,14 +19,14 @@ from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.configs import ConfigOperation, alter, change
 from pykraft.conformance.controller.effects import fenced_since
 from pykraft.conformance.controller.migration.broker_view import BrokerView
-from pykraft.conformance.controller.migration.facts import Aspect, Facts, acl_path
 from pykraft.conformance.controller.migration.seeds import OPEN_CLUSTER, STATE_VERSIONS, common_topics, seeded_id
 from pykraft.conformance.controller.migration.znodes import Znodes
-from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
 from pykraft.conformance.controller.partitions import Partition, partition_with_twins
 from pykraft.conformance.controller.target import BROKER_IDS, RETRY_S, Controller
 from pykraft.conformance.controller.topics import delete_topics
 from pykraft.image.model import ResourceType
+from pykraft.migration_tools.znode_check.facts import Aspect, Facts, acl_path
+from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.protocol.errors import ErrorCode
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import cluster_znodes

@@ -11,7 +11,7 @@ from pykraft.common.polling import async_poll
 from pykraft.conformance.case import Level, above, defect, expect, if_possible, on, one_of, require
 from pykraft.conformance.controller.metadata_log import MetadataLog
 from pykraft.conformance.controller.migration.broker_view import partition_states
-from pykraft.conformance.controller.migration.facts import SENT_PARTITIONS, Aspect, expect_none, of_log
+from pykraft.conformance.controller.migration.expectations import expect_none
 from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.run import HOSTS, MigrationRun
 from pykraft.conformance.controller.migration.steps import again, step
@@ -21,6 +21,7 @@ from pykraft.conformance.controller.topics import create, topic
 from pykraft.conformance.rows import matches
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.migration_tools.znode_check.facts import SENT_PARTITIONS, Aspect, of_log
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import Feature, Listener

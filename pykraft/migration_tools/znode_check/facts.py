@@ -1,7 +1,4 @@
-"""Flattens metadata into key-value pairs ("facts"), to compare the metadata log, ZooKeeper and a broker's view.
-
-Nothing here uses pykraft's migration code, because that code is also under test.
-"""
+"""Flattens metadata into key-value pairs ("facts"), to compare the metadata log, ZooKeeper and a broker's view."""
 
 from __future__ import annotations
 
@@ -12,8 +9,6 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 from urllib.parse import quote
 
-from pykraft.conformance.case import expect_equal
-from pykraft.conformance.controller.configs import SCRAM_SHA_256, SCRAM_SHA_512
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Acl, DelegationToken, ResourceType, ScramCredential
@@ -59,9 +54,8 @@ known differences from Kafka).
 """
 SENT_PARTITIONS: Final = (Aspect.CACHED_STATE, Aspect.LEADERSHIP, Aspect.SENT_ISR)
 SENT: Final = (*SENT_PARTITIONS, Aspect.LIVE_BROKER)
-MECHANISMS: Final = {SCRAM_SHA_256: "SCRAM-SHA-256", SCRAM_SHA_512: "SCRAM-SHA-512"}
+MECHANISMS: Final = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 DEFAULT: Final = "<default>"
-ROWS_MAX: Final = 10
 
 Key: TypeAlias = tuple[Aspect, str]
 Facts: TypeAlias = dict[Key, object]
@@ -72,12 +66,6 @@ Differences: TypeAlias = dict[Key, tuple[object, object]]
 def differences(wanted: Facts, found: Facts) -> Differences:
     """Return the wanted and the found value of each key in which two sets of metadata differ."""
     return {key: (wanted.get(key), found.get(key)) for key in wanted | found if wanted.get(key) != found.get(key)}
-
-
-def expect_none(found: Differences, where: str) -> None:
-    """Raise FailedError if there are differences. It lists at most ROWS_MAX of them."""
-    rows = {f"{aspect} {subject}": values for (aspect, subject), values in list(found.items())[:ROWS_MAX]}
-    expect_equal(where, {name: pair[0] for name, pair in rows.items()}, {name: pair[1] for name, pair in rows.items()})
 
 
 def escaped(name: str | None) -> str:

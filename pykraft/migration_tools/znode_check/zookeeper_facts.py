@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
-from pykraft.conformance.controller.migration.broker_readings import (
+from pykraft.migration_tools.znode_check.broker_readings import (
     acl_entry_of,
     credential_of,
     entity_of,
@@ -16,8 +16,7 @@ from pykraft.conformance.controller.migration.broker_readings import (
     quota_of,
     unreadable,
 )
-from pykraft.conformance.controller.migration.facts import MECHANISMS, Aspect, Facts, acl_key
-from pykraft.conformance.controller.migration.znodes import Znodes
+from pykraft.migration_tools.znode_check.facts import MECHANISMS, Aspect, Facts, acl_key
 from pykraft.zookeeper import paths
 
 _CONFIG_DIRECTORIES: Final = {
@@ -26,6 +25,16 @@ _CONFIG_DIRECTORIES: Final = {
     Aspect.QUOTA: [paths.CONFIG_USERS, paths.CONFIG_CLIENTS, paths.CONFIG_IPS],
     Aspect.CREDENTIAL: [paths.CONFIG_USERS],
 }
+
+
+class Znodes(Protocol):
+    """Reads the znodes that are compared."""
+
+    async def read_all(self, wanted: Sequence[str]) -> dict[str, tuple[Any, int]]:
+        """Return the JSON content and the version of each wanted znode that exists, by path."""
+
+    async def children(self, *parents: str) -> list[str]:
+        """Return the full paths of these znodes' children. Missing parents are skipped."""
 
 
 async def of_zookeeper(znodes: Znodes, aspects: Collection[Aspect]) -> Facts:

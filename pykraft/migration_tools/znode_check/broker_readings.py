@@ -1,7 +1,4 @@
-"""Parses znode contents as a ZooKeeper-mode broker does, so that equivalent spellings compare equal.
-
-Nothing here uses pykraft's migration code, because that code is also under test.
-"""
+"""Parses znode contents as a ZooKeeper-mode broker does, so that equivalent spellings compare equal."""
 
 from __future__ import annotations
 
@@ -12,9 +9,9 @@ from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import unquote_plus
 
-from pykraft.conformance.controller.migration.facts import DEFAULT, credential_text, escaped, pascal_case
 from pykraft.controller.authorizer import AclOperation, AclPermission
 from pykraft.image.model import ScramCredential
+from pykraft.migration_tools.znode_check.facts import DEFAULT, credential_text, escaped, pascal_case
 
 _BITS: Final = {"producer_byte_rate": 64, "consumer_byte_rate": 64, "connection_creation_rate": 32}
 """The quotas that a broker parses as integers, with their size in bits. Source: QuotaConfigs."""
