@@ -45,7 +45,7 @@ def shape_of(options: argparse.Namespace) -> Shape | None:
                 raise UsageError(f"--{name.replace('_', '-')} is for --from-log: give that, too")
         return None
     from pykraft.cli.log.common import log_path
-    from pykraft.cli.progress import Bar
+    from pykraft.common.progress import Bar
     from pykraft.testing.from_log.shape import Shape
     from pykraft.testing.from_log.source import controller_addresses, recorded_state
 

@@ -7,7 +7,7 @@ import json
 from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.simulator.seeds import SCENARIOS, play_all
 
 SEEDS: Final = range(1, 1001)

@@ -10,8 +10,8 @@ from typing import Any
 import trio
 
 from pykraft.cli.common import DONE, host_port, say
-from pykraft.cli.progress import Bar
 from pykraft.cli.signals import until_signal
+from pykraft.common.progress import Bar
 from pykraft.common.written_files import write_whole
 from pykraft.server.event_loop import favour_event_loop
 from pykraft.ui import export

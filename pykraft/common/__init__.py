@@ -1,8 +1,8 @@
 """Small helpers that every package may use.
 
-- Files: `user_files` and `documents` read what users save, `written_files` writes output, and `formats` has the versions
-  of pykraft's own formats.
-- Text for people: `wording`, `spelling`, `terminal` and `junit`.
+- Files: `user_files` and `documents` read what users save, `written_files` writes output, and `formats` has the
+  versions of pykraft's own formats.
+- Text for people: `wording`, `spelling`, `terminal`, `progress` and `junit`.
 - The network: `address` and `ports`.
 - The process: `host`, `descriptors`, `forks`, `collector`, `real_time`, `blocking` and `polling`.
 - Kafka's and ZooKeeper's names: `topic_names`, `partitions` and `znode_edits`.

@@ -96,9 +96,9 @@ class Batch(NamedTuple):
     control_types: list[int]
 
 
-def _varint(value: int) -> bytes:
-    """Zigzag varint of a non-negative number."""
-    value <<= 1
+def signed_varint(value: int) -> bytes:
+    """Return the zigzag varint of a signed number of 64 bits."""
+    value = ((value << 1) ^ (value >> 63)) % 2**64
     out = bytearray()
     while value > 0x7F:
         out.append(value & 0x7F | 0x80)
@@ -108,7 +108,7 @@ def _varint(value: int) -> bytes:
 
 
 _TABLE_SIZE = 1024
-_VARINTS = [_varint(i) for i in range(_TABLE_SIZE)]
+_VARINTS = [signed_varint(i) for i in range(_TABLE_SIZE)]
 _NO_KEY = b"\x01"
 
 _DELTAS: Final = bytes(range(0, 128, 2)), bytes(range(128, 256, 2))
@@ -123,7 +123,7 @@ RUN_MIN: Final = 8
 @functools.lru_cache(BATCH_RECORDS_MAX)
 def _record_head(offset_delta: int) -> bytes:
     """Return the bytes after a data record's length: attributes 0, timestampDelta 0, offsetDelta, key length -1."""
-    return b"\x00\x00" + _varint(offset_delta) + _NO_KEY
+    return b"\x00\x00" + signed_varint(offset_delta) + _NO_KEY
 
 
 _HEADS = [_record_head(i) for i in range(_TABLE_SIZE)]
@@ -136,9 +136,9 @@ def _encode_records(values: Sequence[bytes]) -> bytes:
         size = len(value)
         if not size:
             raise ValueError(f"record {delta} has an empty value")
-        size_varint = _VARINTS[size] if size < _TABLE_SIZE else _varint(size)
+        size_varint = _VARINTS[size] if size < _TABLE_SIZE else signed_varint(size)
         body = len(head) + len(size_varint) + size + 1
-        parts += (_VARINTS[body] if body < _TABLE_SIZE else _varint(body), head, size_varint, value, b"\x00")
+        parts += (_VARINTS[body] if body < _TABLE_SIZE else signed_varint(body), head, size_varint, value, b"\x00")
     return b"".join(parts)
 
 
@@ -152,8 +152,10 @@ def _encode_control_records(records: Sequence[tuple[int, bytes]]) -> bytes:
     parts: list[bytes] = []
     for delta, (control_type, value) in enumerate(records):
         key = _KEY.pack(0, control_type)
-        body = b"".join((b"\x00\x00", _varint(delta), _varint(len(key)), key, _varint(len(value)), value, b"\x00"))
-        parts += (_varint(len(body)), body)
+        body = b"".join(
+            (b"\x00\x00", signed_varint(delta), signed_varint(len(key)), key, signed_varint(len(value)), value, b"\x00")
+        )
+        parts += (signed_varint(len(body)), body)
     return b"".join(parts)
 
 
@@ -492,7 +494,7 @@ def _decode_control_records(data: bytes, position: int, end: int, count: int) ->
         stop = position + length
         if length < 1 or stop > end:
             raise _BadRecordError(f"record {delta} claims {length} bytes, {end - position} are left")
-        head = b"\x00\x00" + _varint(delta) + _varint(_KEY.size)
+        head = b"\x00\x00" + signed_varint(delta) + signed_varint(_KEY.size)
         if not data.startswith(head, position):
             raise _BadRecordError(f"control record {delta} does not begin with attributes, deltas and a key")
         position += len(head)

@@ -12,8 +12,8 @@ from enum import Enum
 from typing import Final, TypeAlias
 
 from pykraft.log.batch import CONTROL_ATTRIBUTE, Batch, BatchHeader
+from pykraft.log.batch_walk import nullable_bytes, varint
 
-VARLONG_BYTES_MAX: Final = 10
 _CONTROL_KEY: Final = struct.Struct(">hh")
 
 
@@ -43,43 +43,21 @@ Note: TypeAlias = Callable[[Irregularity, str], object]
 """A callback that receives each deviation from Kafka's batch format, and a text with its value and offset."""
 
 
-class _Bytes:
-    """Reads the parts of a batch or record. Raises ValueError at the end of the bytes."""
-
-    def __init__(self, data: bytes) -> None:
-        self._data = data
-        self.left = len(data)
-
-    def take(self, size: int) -> bytes:
-        if not 0 <= size <= self.left:
-            raise ValueError(f"a length of {size} bytes where {self.left} are left")
-        start = len(self._data) - self.left
-        self.left -= size
-        return self._data[start : start + size]
-
-    def varint(self) -> int:
-        value = 0
-        for number in range(VARLONG_BYTES_MAX):
-            (byte,) = self.take(1)
-            value |= (byte & 0x7F) << 7 * number
-            if not byte & 0x80:
-                return (value >> 1) ^ -(value & 1)
-        raise ValueError("a varint without an end")
-
-    def sized(self) -> bytes | None:
-        size = self.varint()
-        return None if size < 0 else self.take(size)
-
-
 def decode_irregular(header: BatchHeader, body: bytes, note: Note) -> Batch:
     """Decode the uncompressed records of a batch, and note each irregularity. Raises ValueError, struct.error."""
     if header.attributes & ~CONTROL_ATTRIBUTE:
         note(Irregularity.BATCH_ATTRIBUTES, f"{header.attributes:#x} at offset {header.base_offset}")
-    records, batch = _Bytes(body), Batch(header, [], [])
+    end, batch = 0, Batch(header, [], [])
     for index in range(header.record_count):
-        record = _Bytes(records.take(records.varint()))
-        (attributes,), timestamp_delta, offset_delta = record.take(1), record.varint(), record.varint()
-        key, value, headers = record.sized(), record.sized(), record.varint()
+        record, end = nullable_bytes(body, end)
+        if not record:
+            raise ValueError(f"record {index} is empty")
+        attributes = record[0]
+        timestamp_delta, at = varint(record, 1, bytes_max=10)
+        offset_delta, at = varint(record, at)
+        key, at = nullable_bytes(record, at)
+        value, at = nullable_bytes(record, at)
+        headers, at = varint(record, at)
         if not value:
             raise ValueError(f"record {index} has no value")
         batch.values.append(value)
@@ -88,7 +66,7 @@ def decode_irregular(header: BatchHeader, body: bytes, note: Note) -> Batch:
             Irregularity.TIMESTAMP_DELTA: timestamp_delta and f"{timestamp_delta}",
             Irregularity.OFFSET_DELTA: offset_delta != index and f"{offset_delta} in record {index}",
             Irregularity.HEADERS: headers and f"{headers}",
-            Irregularity.PADDING: not headers and record.left and f"{record.left} in a record",
+            Irregularity.PADDING: not headers and at < len(record) and f"{len(record) - at} in a record",
         }
         if header.is_control:
             version, control_type = _CONTROL_KEY.unpack_from(key or b"")
@@ -102,6 +80,6 @@ def decode_irregular(header: BatchHeader, body: bytes, note: Note) -> Batch:
         for kind, actual in deviations.items():
             if actual:
                 note(kind, f"{actual} at offset {header.base_offset + index}")
-    if records.left:
-        note(Irregularity.PADDING, f"{records.left} after the records at offset {header.base_offset}")
+    if end < len(body):
+        note(Irregularity.PADDING, f"{len(body) - end} after the records at offset {header.base_offset}")
     return batch

@@ -7,8 +7,8 @@
   changes, which `changes` puts into words. `history`, `diagnosis`, `bisection` and the Python API in `recorded` build
   on these. `early` replays the records that precede the oldest snapshot of a trimmed log on a `partial_image`, and
   `completeness` tells the user what a result lacks.
-* As bytes. `batch_walk` goes on after damage wherever Kafka's reader does. `dump` prints the records in the format of
-  `kafka_dump` or `json_dump`. `verify` also goes on after damage, and reports every defect.
+* As bytes. `pykraft.log.batch_walk` goes on after damage wherever Kafka's reader does. `dump` prints the records in the
+  format of `kafka_dump` or `json_dump`. `verify` also goes on after damage, and reports every defect.
 * Into new files. `edit` writes a changed copy, in which `anonymise` can replace the names. `export` writes Parquet
   tables, and `recovery` the log of a rebuilt quorum.
 

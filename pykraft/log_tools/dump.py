@@ -21,10 +21,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, batch_crc, check_header, decode_body
+from pykraft.log.batch_walk import Buffer, RawRecord, UnreadableError, file_bytes, header_at, records, release
 from pykraft.log.errors import CorruptBatchError
 from pykraft.log.joined import Joined, join
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, run_length, run_rows
-from pykraft.log_tools.batch_walk import Buffer, RawRecord, UnreadableError, file_bytes, header_at, records, release
 from pykraft.log_tools.record_runs import RUN_MIN, Finder, RecordShape, Run
 from pykraft.log_tools.record_text import Payloads, is_partition_change
 

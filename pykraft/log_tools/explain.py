@@ -12,7 +12,7 @@ import construct
 
 from pykraft.log import layout
 from pykraft.log.batch import ControlRecordType, batch_crc
-from pykraft.log_tools.batch_walk import UnreadableError, file_bytes, walk
+from pykraft.log.batch_walk import UnreadableError, file_bytes, walk
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.reader import NotALogError
 from pykraft.log_tools.record_text import type_name

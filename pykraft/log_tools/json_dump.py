@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from pykraft.log.batch import BatchHeader, ControlRecordType
+from pykraft.log.batch_walk import RawRecord
 from pykraft.log.joined import Joined
-from pykraft.log_tools.batch_walk import RawRecord
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.dump import Dump, RunFrame
 from pykraft.log_tools.json_text import json_text, string_text

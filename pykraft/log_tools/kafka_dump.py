@@ -20,10 +20,10 @@ from pykraft.log.batch import (
     ControlRecordType,
     batch_crc,
 )
+from pykraft.log.batch_walk import RawRecord, UnreadableError, compression_of
 from pykraft.log.checkpoint import BOOTSTRAP_NAME
 from pykraft.log.joined import Joined
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE
-from pykraft.log_tools.batch_walk import RawRecord, UnreadableError, compression_of
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.dump import Dump, Progress, RunFrame
 from pykraft.log_tools.json_text import json_text

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.common.java.numbers import java_double
 from pykraft.log.batch import BATCH_RECORDS_MAX
-from pykraft.log_tools.batch_walk import varint
+from pykraft.log.batch_walk import varint
 from pykraft.log_tools.compiled_json import BOOLEANS, TEXTS, UUIDS, Cached, base64_text
 from pykraft.log_tools.record_text import UnreadableRecordError, parse
 from pykraft.protocol.layout import FIXED

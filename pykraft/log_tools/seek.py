@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.log.batch import HEADER_SIZE, BatchHeader, batch_crc, check_header, read_header
+from pykraft.log.batch_walk import Buffer, file_bytes
 from pykraft.log.errors import CorruptBatchError
-from pykraft.log_tools.batch_walk import Buffer, file_bytes
 
 _MAGIC_AT: Final = 16
 # From the magic to the base sequence: the batches of this log have no producer.

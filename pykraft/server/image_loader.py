@@ -14,6 +14,7 @@ from typing import Final, Protocol, TypeAlias
 import trio
 
 from pykraft.common import collector
+from pykraft.common.progress import Bar
 from pykraft.controller.configs.unsupported import drop_unsupported_configs
 from pykraft.controller.releases import Release
 from pykraft.image.delta import MetadataDelta
@@ -24,7 +25,6 @@ from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import OffsetOutOfRangeError
 from pykraft.log.metadata_log import MetadataLog
-from pykraft.server.storage import Progress
 
 log = logging.getLogger(__name__)
 
@@ -162,12 +162,11 @@ def _load(
     delta_from: int | None,
     end_offset: int | None,
 ) -> _Steps:
-    with collector.paused():
+    with collector.paused(), Bar("Loading the metadata log") as bar:
         # The snapshot at offset 0 holds bootstrap records, not committed metadata: see bootstrap.py.
         if snapshot is not None and snapshot.offset > 0:
             yield from _apply_snapshot(image, opened, snapshot)
-        progress = Progress("Loading the metadata log")
-        for batch in opened.iter_batches(image.offset + 1, progress=progress, skip_no_ops=True, end_offset=end_offset):
+        for batch in opened.iter_batches(image.offset + 1, progress=bar, skip_no_ops=True, end_offset=end_offset):
             yield from _apply_batch(image, batch)
             if delta_from is None or image.offset <= delta_from:
                 image.take_delta()

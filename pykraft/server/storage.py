@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import logging
-import sys
-from collections.abc import Callable
 from pathlib import Path
 from random import Random
-from typing import Final
 
 import msgspec
 
-from pykraft.common import real_time
-from pykraft.common.terminal import show_status
+from pykraft.common.progress import Bar
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
 from pykraft.log.checkpoint import DAMAGED_SUFFIX, checkpoint_name
@@ -22,9 +18,6 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, random_uuid, uuid_from_text, uuid_to_text
 
 log = logging.getLogger(__name__)
-
-PROGRESS_AFTER_S: Final = 2.0
-PROGRESS_INTERVAL_S: Final = 0.2
 
 
 class StorageError(PykraftError):
@@ -65,12 +58,13 @@ def open_storage(
             f"{directory} is in the metadata log of another data directory, and is not formatted: give {parent}, which"
             " a controller changes, or use `pykraft log serve` to replay the log unchanged"
         )
-    opened = MetadataLog.open(
-        directory,
-        LogConfig(config.metadata_log_segment_bytes, config.metadata_log_segment_ms),
-        truncate_damaged=truncate_damaged,
-        progress=Progress(f"Checking the log in {directory}"),
-    )
+    with Bar(f"Checking the log in {directory}") as bar:
+        opened = MetadataLog.open(
+            directory,
+            LogConfig(config.metadata_log_segment_bytes, config.metadata_log_segment_ms),
+            truncate_damaged=truncate_damaged,
+            progress=bar,
+        )
     try:
         properties = _properties(directory, config.node_id, cluster_id, opened, rng, directory_id, is_alone=is_alone)
     except BaseException:
@@ -152,24 +146,3 @@ def _check_cluster_id(text: str) -> None:
     except ValueError:
         if not text or not text.isprintable() or text != text.strip():
             raise StorageError(f"cluster id {text!r}: give the id that the brokers have") from None
-
-
-class Progress:
-    """Shows on a terminal how much of a file is processed, once the work has taken PROGRESS_AFTER_S seconds."""
-
-    def __init__(self, what: str, clock: Callable[[], float] = real_time.monotonic) -> None:
-        self._what = what
-        self._clock = clock
-        self._next_s = clock() + PROGRESS_AFTER_S
-        self._visible = sys.stderr.isatty()
-        self._shown = False
-
-    def __call__(self, done: int, total: int) -> None:
-        ends = done >= total
-        if not self._visible or (self._clock() < self._next_s and not (ends and self._shown)):
-            return
-        self._next_s = self._clock() + PROGRESS_INTERVAL_S
-        self._shown = True
-        show_status(sys.stderr, f"{self._what}: {100 * done // max(total, 1)} % of {total >> 20} MiB")
-        if ends:
-            sys.stderr.write("\n")

@@ -12,7 +12,6 @@ import pytest
 
 from pykraft.cli.log import SUBCOMMANDS
 from pykraft.cli.main import main
-from pykraft.cli.progress import Bar
 from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.verify import UNFINISHED
 from tests.log_tools.samples import (
@@ -226,27 +225,6 @@ def test_edit_drops_records_and_refuses_invalid_options(tmp_path: Path, capsys: 
     for wrong in (["--map-id", "x=1"], ["--map-host", "a"], ["--map-host", "a=b:c"], ["--drop", "?"]):
         assert main(["log", "edit", str(CONTROLLER_DATA), str(tmp_path / "other"), *wrong]) == 2
     assert not (tmp_path / "other").exists()
-
-
-def test_the_progress_bar_appears_only_on_a_terminal_and_after_a_delay(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    now = [0.0]
-    monkeypatch.setattr("pykraft.common.real_time.monotonic", lambda: now[0])
-    with Bar("read") as bar:
-        now[0] = 9.0
-        bar(1, 2)
-    assert capsys.readouterr().err == ""
-    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-    now[0] = 0.0
-    with Bar("read") as bar:
-        bar(1, 10)
-        assert capsys.readouterr().err == ""
-        now[0] = 2.5
-        bar(5, 10)
-        bar(6, 10)
-        assert capsys.readouterr().err == f"\rread [{'#' * 20}{'.' * 20}]  50%, 2 s left\x1b[K"
-    assert capsys.readouterr().err == "\r\x1b[K"
 
 
 def test_log_serve_exits_2_for_an_invalid_listen_or_pace_option() -> None:

@@ -8,7 +8,7 @@ import random
 from pathlib import Path
 
 from pykraft.log.batch import encode_batches, encode_control_batch
-from pykraft.log_tools.batch_walk import UnreadableError
+from pykraft.log.batch_walk import UnreadableError
 from pykraft.log_tools.kafka_dump import KafkaDump
 from pykraft.log_tools.record_text import release_named
 from pykraft.protocol.message import Message

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import io
-import sys
 from pathlib import Path
 from random import Random
 
@@ -18,7 +16,7 @@ from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.uuids import uuid_from_text
 from pykraft.server.image_loader import replay
-from pykraft.server.storage import Progress, StorageError, open_storage
+from pykraft.server.storage import StorageError, open_storage
 
 CONFIG = ControllerConfig()
 
@@ -92,28 +90,3 @@ def test_replaying_the_log_yields_a_delta_of_the_changes_after_a_given_offset(tm
     delta = image.take_delta()
     before = {-1: {}, 0: {}, 1: {"a": "1"}, 2: {"a": "1", "b": "1"}}.get(delta_from)
     assert (None if delta is None else delta.configs) == (None if before is None else {resource: before})
-
-
-class Terminal(io.StringIO):
-    def isatty(self) -> bool:
-        return True
-
-
-def test_loading_progress_is_shown_on_a_terminal_after_two_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
-    terminal, now = Terminal(), [0.0]
-    monkeypatch.setattr(sys, "stderr", terminal)
-    progress = Progress("Loading", lambda: now[0])
-    for now[0] in (0.5, 1.9):
-        progress(1, 4)
-    assert terminal.getvalue() == ""
-    for now[0], done in ((2.1, 2 << 20), (2.15, 3 << 20), (2.2, 4 << 20)):
-        progress(done, 4 << 20)
-    assert terminal.getvalue() == "\rLoading: 50 % of 4 MiB\x1b[K\rLoading: 100 % of 4 MiB\x1b[K\n"
-
-
-def test_progress_is_not_shown_without_a_terminal(capsys: pytest.CaptureFixture[str]) -> None:
-    now = [0.0]
-    progress = Progress("Loading", lambda: now[0])
-    now[0] = 9.0
-    progress(1, 2)
-    assert capsys.readouterr().err == ""

@@ -46,7 +46,7 @@ WIDE = Cluster(partitions=200_000, partitions_per_topic=50, brokers=100, record_
 _REPLAY = """
 import json, sys
 from pathlib import Path
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.log_tools.reader import StoredLog
 from tools.benchmarks.start import resident_mb
 import os, time

@@ -15,14 +15,15 @@ from pykraft.broker.storage.record_batch import records_of, with_crc
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.retention import batch_segments
 from pykraft.broker.storage.segments import Segment
+from pykraft.log import batch_walk
 from pykraft.log.batch import (
     COMPRESSION_MASK,
     DELETE_HORIZON_ATTRIBUTE,
     TRANSACTIONAL_ATTRIBUTE,
     BatchHeader,
     read_header,
+    signed_varint,
 )
-from pykraft.log_tools import batch_walk
 
 STEP_BYTES: Final = 16 * 1024
 """The bytes that compaction reads before it yields, so that the broker can serve requests in between."""
@@ -240,8 +241,8 @@ def _rebuilt(
     for record, place in kept:
         _, position = batch_walk.varint(records, place.start)
         _, position = batch_walk.varint(records, position + 1, bytes_max=10)
-        body = b"\0" + _zigzag(record.timestamp_ms - base_ms) + records[position : place.stop]
-        parts += _zigzag(len(body)), body
+        body = b"\0" + signed_varint(record.timestamp_ms - base_ms) + records[position : place.stop]
+        parts += signed_varint(len(body)), body
     header = header._replace(
         attributes=header.attributes | (0 if horizon_ms is None else DELETE_HORIZON_ATTRIBUTE),
         base_timestamp_ms=base_ms,
@@ -249,12 +250,3 @@ def _rebuilt(
         record_count=len(kept),
     )
     return with_crc(header, compress(Compression(header.attributes & COMPRESSION_MASK), b"".join(parts)))
-
-
-def _zigzag(number: int) -> bytes:
-    """Return the varint of a signed number of 64 bits."""
-    rest, encoded = ((number << 1) ^ (number >> 63)) % 2**64, bytearray()
-    while rest > 0x7F:
-        encoded.append(rest & 0x7F | 0x80)
-        rest >>= 7
-    return bytes((*encoded, rest))

@@ -13,6 +13,7 @@ from crc32c import crc32c
 
 from pykraft.broker.storage.compression import Compression, decompress
 from pykraft.controller.errors import ApiError
+from pykraft.log import batch_walk
 from pykraft.log.batch import (
     COMPRESSION_MASK,
     CONTROL_ATTRIBUTE,
@@ -27,7 +28,6 @@ from pykraft.log.batch import (
     ControlRecordType,
     read_header,
 )
-from pykraft.log_tools import batch_walk
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.varint import long_varint, read_varint, varint
 

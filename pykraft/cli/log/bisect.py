@@ -12,7 +12,7 @@ from pathlib import Path
 
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option, until_option
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.bisection import Images, bisect, candidates, good_point

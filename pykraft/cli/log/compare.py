@@ -11,8 +11,8 @@ import msgspec
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say, table
 from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quorum_options
-from pykraft.cli.progress import Bar
 from pykraft.cli.wrapping import line_width
+from pykraft.common.progress import Bar
 from pykraft.log_tools.copies import Copy, compare
 from pykraft.log_tools.formatting import BAD, WARN, clock
 from pykraft.log_tools.reader import StoredLog

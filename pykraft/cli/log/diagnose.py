@@ -11,7 +11,7 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, json_option, say
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
 from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
 from pykraft.log_tools.diagnosis.quorum import no_leader

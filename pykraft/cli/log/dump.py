@@ -11,9 +11,9 @@ from typing import Final
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import LOG_HELP, log_path, paths, quorum_options
 from pykraft.cli.pipes import only_prints
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.common.terminal import unguarded
-from pykraft.log_tools.batch_walk import UnreadableError
+from pykraft.log.batch_walk import UnreadableError
 from pykraft.log_tools.dump import Dump
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.json_dump import JsonDump

@@ -13,8 +13,8 @@ from typing import Final
 
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
-from pykraft.cli.progress import Bar
 from pykraft.common.address import HostPort
+from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import some
 from pykraft.common.written_files import naming, write_whole

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.log_tools.export import export_parquet
 
 

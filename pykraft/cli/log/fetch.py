@@ -10,7 +10,7 @@ from pathlib import Path
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import quorum_options
 from pykraft.cli.log.live import fetched
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log.new_directory import new_log_directory
 from pykraft.log_tools.reader import DamagedLogError, StoredLog

@@ -13,7 +13,7 @@ from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.pipes import only_prints
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.log_tools.changes import Change, changes_of, lines_of
 from pykraft.log_tools.formatting import clock

@@ -13,8 +13,8 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
 from pykraft.cli.pipes import only_prints
-from pykraft.cli.progress import Bar
 from pykraft.common.documents import read_json
+from pykraft.common.progress import Bar
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.difference import ABSENT, Difference, differences
 from pykraft.log_tools.image_json import image_to_json

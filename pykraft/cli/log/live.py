@@ -9,9 +9,9 @@ from pathlib import Path
 import trio
 
 from pykraft.cli.common import client_security, say
-from pykraft.cli.progress import Bar
 from pykraft.client.live_log import LiveLog
 from pykraft.client.log_copy import LogCopy
+from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
 from pykraft.log_tools.archives import private_directory
 from pykraft.log_tools.completeness import note_fetched_start

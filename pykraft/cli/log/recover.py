@@ -12,7 +12,7 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, UsageError, host_port, json_option
 from pykraft.cli.log.common import log_path, opened, skip_unknown_option
 from pykraft.cli.log.compare import print_copies
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.common.written_files import naming
 from pykraft.errors import PykraftError
 from pykraft.log_tools.origins import shown_text

@@ -12,7 +12,7 @@ from pykraft.cli.argument_types import seconds
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_options
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
 from pykraft.log_tools import lookup
 from pykraft.testing.from_log.shape import Shape

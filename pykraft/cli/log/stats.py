@@ -12,7 +12,7 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.log.points import window_of, window_options
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
 from pykraft.log_tools.stats import Share, stats
 

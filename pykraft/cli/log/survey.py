@@ -9,7 +9,7 @@ import msgspec
 
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, say
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
 from pykraft.common.written_files import naming
 from pykraft.log_tools.recovery.survey_file import write_survey

@@ -6,7 +6,7 @@ import argparse
 
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened
-from pykraft.cli.progress import Bar
+from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
 from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.json_text import json_text

@@ -12,9 +12,9 @@ import trio
 
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.live import fetched
-from pykraft.cli.progress import Bar
 from pykraft.cli.view import export_page, show_page, view_options
 from pykraft.client.live_log import LiveLog
+from pykraft.common.progress import Bar
 from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.edit import Edits, edit
 from pykraft.log_tools.reader import StoredLog

@@ -1,7 +1,7 @@
 """Reads the batches and records of a file, tolerating the same damage as Kafka's reader.
 
-`pykraft.log` rejects a file at the first invalid byte; this module continues wherever kafka-dump-log does. Sources:
-clients/.../record/FileLogInputStream.java, DefaultRecordBatch.java, DefaultRecord.java.
+`pykraft.log.batch` rejects a file at the first invalid byte; this module continues wherever kafka-dump-log does.
+Sources: clients/.../record/FileLogInputStream.java, DefaultRecordBatch.java, DefaultRecord.java.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _SIZE_AND_MAGIC: Final = struct.Struct(">8xi4xB")
 Buffer = bytes | mmap.mmap
 
 
-class UnreadableError(PykraftError):
+class UnreadableError(PykraftError, ValueError):
     """The file has damage at which Kafka's reader would stop with an exception."""
 
 
