@@ -69,7 +69,7 @@ class ManagedNode:
     def _require_own(self, text: str, source: str) -> None:
         try:
             config = parse(text)
-            mode_of(config)
+            mode_of(config, self.kind)
             named = None if config.first_key("node.id", "broker.id") in config.unknown else node_id_of(config)
         except ConfigError as error:
             raise PlanError(f"{source} cannot be read: {error}") from error

@@ -85,7 +85,7 @@ class NodeProperties(msgspec.Struct, frozen=True):
         """Return the mode of the node. A stopped controller that the migration never started is in ZOOKEEPER mode."""
         if self.kind is Kind.CONTROLLER and self.before is None and not runs and not self.is_due:
             return Mode.ZOOKEEPER
-        return mode_of(parse(self.text))
+        return mode_of(parse(self.text), self.kind)
 
     def text_for(self, mode: Mode, given: Mapping[str, str], zookeeper: str) -> str:
         """Return the node's server.properties for `mode`; see `in_mode` for the arguments. Raises SettingsError."""
@@ -113,12 +113,17 @@ def parse(text: str) -> KafkaConfig:
     return KafkaConfig.of_other_machine(Properties(text))
 
 
-def mode_of(settings: KafkaConfig) -> Mode:
-    """Return the mode in which Kafka starts a node with these settings. Raises ConfigError."""
+def mode_of(settings: KafkaConfig, kind: Kind | None = None) -> Mode:
+    """Return the mode in which Kafka starts a node with these settings. Raises ConfigError.
+
+    If the plan gives the `kind` CONTROLLER, process.roles may come from a config provider.
+    """
     if _is_kraft_broker(settings):  # Such a node ignores the migration flag.
         return Mode.KRAFT
     if settings.boolean(MIGRATION_FLAG):
         return Mode.MIGRATION
+    if kind is Kind.CONTROLLER and "process.roles" in settings.unknown:
+        return Mode.KRAFT
     return Mode.KRAFT if settings.process_roles else Mode.ZOOKEEPER
 
 
@@ -355,7 +360,7 @@ def _reverted(kind: Kind, now: str, before: str) -> str:
     else:
         _revert_controller(file, old)
     # In migration mode the settings are in use, so the user has removed a missing one on purpose.
-    if mode_of(parse(now)) is not Mode.MIGRATION:
+    if mode_of(parse(now), kind) is not Mode.MIGRATION:
         for key in filter(is_zookeeper_key, old):
             file.setdefault(key, old[key])
         _fill_address(file, old.get(ZOOKEEPER_CONNECT, ""))

@@ -90,7 +90,7 @@ class LocalNodes(ABC):
 
     def mode(self, node_id: int) -> Mode:
         """Return the mode (ZooKeeper, migration or KRaft) that a node's server.properties configures."""
-        return mode_of(self.config(node_id))
+        return mode_of(self.config(node_id), self.kind(node_id))
 
     def runs(self, node_id: int) -> bool:
         return self.group(node_id).runs(node_id)

@@ -13,7 +13,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import KNOWN
 from pykraft.faults.rule import Rule, Rules
 from pykraft.image.metadata_version import LATEST_PRODUCTION, MetadataVersion
-from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, mode_of
 from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, without_listener
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.controller_handle import Controller, thread_of
@@ -102,7 +102,7 @@ class ThreadControllers:
         Raises ConfigError for invalid settings.
         """
         try:
-            node = self._node(node_id, mode_of(read_config(self._paths[node_id])))
+            node = self._node(node_id, mode_of(read_config(self._paths[node_id]), Kind.CONTROLLER))
         except ConfigError as error:
             raise ConfigError(f"the controller {node_id} rejects its settings: {error}") from error
         self._thread(node_id).reconfigure(*node)

@@ -26,6 +26,7 @@ TIMEOUT = "zookeeper.connection.timeout.ms"
 IBP = "inter.broker.protocol.version"
 CONTROL_PLANE = "control.plane.listener.name"
 CONTROLLER = 3000
+ENV_PROVIDER = "org.apache.kafka.common.config.provider.EnvVarConfigProvider"
 NO_ADDRESS = "zookeeper-connect:broker-2.properties"
 
 
@@ -134,6 +135,20 @@ def test_a_rollback_does_not_refuse_a_value_from_a_config_provider(operator_at):
     operator.edit(2, {"config.providers": "env", CONNECT: "${env:ZOOKEEPER}", TIMEOUT: "${env:TIMEOUT}"})
     operator.edit(CONTROLLER, {"config.providers": "env", "process.roles": "${env:ROLES}"})
     assert operator.dry_run() == ""
+
+
+@pytest.mark.parametrize(("goal", "controllers"), [("back", 1), ("finalized", 3)])
+def test_a_run_ends_although_the_controllers_take_their_roles_from_a_config_provider(
+    operator_at, monkeypatch, goal, controllers
+):
+    monkeypatch.setenv("ROLES", "controller")
+    provider = {"config.providers": "env", "config.providers.env.class": ENV_PROVIDER}
+    operator = operator_at("kraft-brokers", controllers=controllers)
+    for node_id in range(CONTROLLER, CONTROLLER + controllers):
+        for suffix in "", ".before-migration":
+            operator.edit(node_id, {**provider, "process.roles": "${env:ROLES}"}, suffix)
+        operator.edit(node_id, {FLAG: None}, ".before-migration")
+    assert operator.run(goal) == "reached"
 
 
 def test_a_rollback_is_refused_although_a_controller_that_was_started_by_hand_is_down(operator_at):
