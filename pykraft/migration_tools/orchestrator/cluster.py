@@ -63,6 +63,7 @@ from pykraft.migration_tools.orchestrator.steps import (
 )
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.preflight import check_zookeeper
+from pykraft.migration_tools.slow_reads import SlowRead
 from pykraft.migration_tools.status import StatusFacts, has_taken_over
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts, with_hazards
 from pykraft.migration_tools.tasks import background_tasks, keep_open
@@ -82,6 +83,15 @@ T = TypeVar("T")
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
 ReadPartitions: TypeAlias = Callable[[ZooKeeperPort, Mapping[int, KafkaConfig]], Awaitable[list[partitions.Partition]]]
+
+
+class _Comparison(msgspec.Struct, frozen=True):
+    """The writes that ZooKeeper lacks: their subjects, both values of the first few, and the repairs by hand."""
+
+    subjects: list[str]
+    values: list[str]
+    repairs: list[str]
+    warnings: list[str]
 
 
 class PlannedCluster:
@@ -141,6 +151,10 @@ class PlannedCluster:
         """The result of the last complete poll."""
         self.changed: int | None = None
         """The id of the node whose restart or stop has begun since the last complete poll, if any."""
+        self.reuse_s = 0.0
+        """For how long a poll may reuse the preflight or the comparison. No step may follow from such a poll."""
+        self._last_preflight = SlowRead[tuple[list[str], list[str]]]()
+        self._last_comparison = SlowRead[_Comparison]()
 
     def check_files(self) -> None:
         """Raise PlanError or SettingsError unless every server.properties is readable and the quorum is configured."""
@@ -168,7 +182,7 @@ class PlannedCluster:
             return False
         if (text := await node.fetch()) == settings.text:
             return False
-        if settings.is_due or mode_of(parse(text)) is not mode_of(parse(settings.text)):
+        if settings.is_due or mode_of(parse(text), node.kind) is not mode_of(parse(settings.text), node.kind):
             # The last file has not arrived or was put back. The copy keeps its mode, and the next file has the edits.
             before = settings.text if settings.before is None else settings.before
             self.settings[node.node_id] = msgspec.structs.replace(settings, text=text, before=before)
@@ -362,8 +376,11 @@ class PlannedCluster:
         is_dual_write = status is not None and status.image.zk_migration_state is ZkMigrationState.MIGRATION
         if forward and port is not None:
             await self._read_live_settings(port)
-            check = self._preflight(port, status) if modes == {Mode.ZOOKEEPER} else self._recheck(status)
-            blockers, warnings = await check
+            if modes == {Mode.ZOOKEEPER}:
+                preflight = partial(self._preflight, port, status)
+                blockers, warnings = await self._last_preflight.result(preflight, self.reuse_s)
+            else:
+                blockers, warnings = await self._recheck(status)
         is_compared = len(modes) == 1 if forward else self._is_rollback_due(nodes, status)
         under_replicated = partitions.unaccepted(
             partitions.under_replicated(self.partitions),
@@ -399,20 +416,26 @@ class PlannedCluster:
 
     async def _compared(self, port: ZooKeeperPort, state: ClusterState, *, forward: bool) -> ClusterState:
         """Compare ZooKeeper with the metadata log, and return `state` with the differences and warnings added."""
+        compare = partial(self._compare, port, state.status, forward=forward)
+        found = await self._last_comparison.result(compare, self.reuse_s)
+        return msgspec.structs.replace(
+            state,
+            znode_repairs=found.repairs,
+            missing=found.subjects,
+            missing_values=found.values,
+            warnings=[*state.warnings, *found.warnings],
+        )
+
+    async def _compare(self, port: ZooKeeperPort, status: StatusFacts | None, *, forward: bool) -> _Comparison:
         assert self.log is not None
         missing, unchecked = await checks.missing_writes(
             port, self.log.image, self.controller, None, self.acceptances, forward=forward
         )
-        status, repairs = state.status, list[str]()
+        repairs = list[str]()
         if status is not None and status.has_kafkas_problems and has_taken_over(status):
             repairs = await manual_repairs(port, status.image, missing)
-        return msgspec.structs.replace(
-            state,
-            znode_repairs=repairs,
-            missing=list(dict.fromkeys(operation.subject for operation in missing)),
-            missing_values=await checks.both_values(port, missing),
-            warnings=[*state.warnings, *unchecked],
-        )
+        subjects = list(dict.fromkeys(operation.subject for operation in missing))
+        return _Comparison(subjects, await checks.both_values(port, missing), repairs, unchecked)
 
     def _is_rollback_due(self, nodes: Sequence[NodeState], status: StatusFacts | None) -> bool:
         """Whether a rollback is about to make its first change, or to stop a controller."""

@@ -40,10 +40,13 @@ from pykraft.migration_tools.orchestrator.steps import (
     warnings,
 )
 from pykraft.migration_tools.orchestrator.waits import Wait
+from pykraft.migration_tools.slow_reads import reuse_s
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
 
 POLL_INTERVAL_S: Final = 1.0
+REUSE_AFTER_S: Final = 10.0
+"""How long a wait lasts before its polls begin to reuse the results of slow checks."""
 TIMEOUT_S: Final = 1800.0
 NOTIFY_AFTER_S: Final = 300.0
 """The plan's `notify` command runs after this long without progress. A normal broker restart takes less time."""
@@ -198,6 +201,11 @@ class _Restart(NamedTuple):
         return cls(step.node.node_id, step.mode, step.discards_log)
 
 
+def _is_plain_wait(step: Step) -> bool:
+    """Return whether a step only waits, and cannot turn into a corrective action."""
+    return step.action is Action.WAIT and step.remedy is None
+
+
 def _identity(step: Step) -> _Restart | Action:
     """Return the key that all attempts of a step share."""
     return step.action if step.node is None else _Restart.of(step)
@@ -265,7 +273,7 @@ class Runner:
         self._failures: dict[_Restart | Action, Step] = {}
         """For each step that has failed since the last progress, the WAIT that reports its latest error."""
         self._executed_s = trio.current_time()
-        self._stalled_since_s = math.inf
+        self._stalled_since_s = self._reuses_from_s = math.inf
         self._remedies = 0
         self._is_reviewed = False
         self._progress.phase = phases[0].name
@@ -288,7 +296,10 @@ class Runner:
         ready_s = -math.inf if self._is_settled else None
         while True:
             begun_s = trio.current_time()
-            step, now_s = self._or_remedy(self._defer_repeat(await self._next()), begun_s), trio.current_time()
+            step, now_s = (
+                self._or_remedy(self._defer_repeat(await self._next_or_same_wait()), begun_s),
+                trio.current_time(),
+            )
             totals = self._totals.get(step.phase, totals)
             totals.seconds += now_s - counted_s
             if self._begins_anew(step):
@@ -359,6 +370,23 @@ class Runner:
         """
         previous_s, self._last_poll_s = self._last_poll_s, trio.current_time() - begun_s
         await trio.sleep(max(self._poll_interval_s, min(previous_s, self._last_poll_s)))
+
+    async def _next_or_same_wait(self) -> Step:
+        """Return the next step. While a wait goes on, the checks that read all of ZooKeeper are made less often.
+
+        Anything but a plain wait is decided from a poll that has made all checks itself.
+        """
+        if (reusing_s := trio.current_time() - self._reuses_from_s) > 0:
+            self._cluster.reuse_s = reuse_s(reusing_s)
+            try:
+                if _is_plain_wait(step := await self._next()):
+                    return step
+            finally:
+                self._cluster.reuse_s = 0.0
+        step = await self._next()
+        earliest_s = min(self._reuses_from_s, trio.current_time() + REUSE_AFTER_S)
+        self._reuses_from_s = earliest_s if _is_plain_wait(step) else math.inf
+        return step
 
     async def _next(self) -> Step:
         """Poll the cluster and return the next step. A transient error, such as an unreachable node, gives a WAIT."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,6 +17,7 @@ from pykraft.migration_tools.orchestrator.runner import ApprovalRequest, Approva
 from pykraft.migration_tools.orchestrator.state import ClusterState
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, Phase, Step
 from pykraft.migration_tools.orchestrator.waits import Wait
+from pykraft.migration_tools.slow_reads import REUSE_S_MAX, SlowRead
 from pykraft.zookeeper.errors import ZooKeeperError
 from tests.migration_tools.orchestrator.model_cluster import TO_KRAFT, Cluster, ready_for_the_copy
 
@@ -99,6 +101,34 @@ async def test_finalizing_always_needs_one_approval(
     assert cluster.cluster.done == (TO_KRAFT if approves else TO_KRAFT[:-3])
     if approves:
         assert await run(cluster, ROLLBACK, timeout_s=10) is Outcome.REFUSED
+
+
+class ComparingCluster(TimedCluster):
+    """Counts its polls, and those that read all of ZooKeeper."""
+
+    def __init__(self) -> None:
+        super().__init__(settle_s=0, sync_s=600)
+        self.reuse_s, self.comparison = 0.0, SlowRead()
+        self.polls, self.reads_s = 0, []
+
+    async def poll(self, *, forward: bool) -> ClusterState:
+        async def read() -> None:
+            self.reads_s.append(trio.current_time())
+
+        self.polls += 1
+        await self.comparison.result(read, self.reuse_s)
+        return await super().poll(forward=forward)
+
+    async def execute(self, step: Step) -> None:
+        assert self.reads_s[-1] == trio.current_time(), "a step follows only from a fresh comparison"
+        await super().execute(step)
+
+
+async def test_a_long_wait_reads_all_of_zookeeper_in_few_of_its_polls(autojump_clock: trio.abc.Clock) -> None:
+    cluster = ComparingCluster()
+    assert await run(cluster, FORWARD[:-1], timeout_s=1000) is Outcome.REACHED
+    assert len(cluster.reads_s) < cluster.polls / 10
+    assert max(later - earlier for earlier, later in pairwise(cluster.reads_s)) <= REUSE_S_MAX + 1
 
 
 class FailingCluster(TimedCluster):
