@@ -37,7 +37,7 @@ def rollback_losses(image: MetadataImage, interfaces: Collection[str]) -> list[Z
 def _unreadable_configs(image: MetadataImage) -> Iterator[ZkOperation]:
     for resource, configs in sorted(image.configs.items()):
         if resource.type == ResourceType.TOPIC and resource.name in image.topics_by_name:
-            entity, keys = f"topics/{resource.name}", _unreadable_topic_keys(configs, image.brokers)
+            entity, keys = f"topics/{resource.name}", unreadable_topic_keys(configs, image.brokers)
         elif resource.type == ResourceType.BROKER:
             entity = f"brokers/{resource.name or paths.DEFAULT_ENTITY}"
             keys = [key for key, text in configs.items() if key in REPLICATION_QUOTAS and not is_integer(text, 64)]
@@ -49,11 +49,13 @@ def _unreadable_configs(image: MetadataImage) -> Iterator[ZkOperation]:
                 f"{entity}/{key}",
                 (),
                 f"a ZooKeeper-mode broker cannot parse {configs[key][:_VALUE_CHARACTERS_MAX]!r}, which the log has:"
-                " correct or delete the value with kafka-configs",
+                " correct the value with an IncrementalAlterConfigs request, as by the Admin API. kafka-configs reads"
+                " the value first, and can fail on it",
             )
 
 
-def _unreadable_topic_keys(configs: Mapping[str, str], brokers: Collection[int]) -> list[str]:
+def unreadable_topic_keys(configs: Mapping[str, str], brokers: Collection[int]) -> list[str]:
+    """Return the keys of a topic's config whose values one of these ZooKeeper-mode brokers cannot parse."""
     definitions, keys = topic_configs(_LAST_WITH_ZOOKEEPER), []
     for key in configs.keys() & definitions.keys():
         try:

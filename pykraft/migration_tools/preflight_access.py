@@ -37,7 +37,7 @@ from pykraft.zookeeper.acl_znodes import AclEntry
 
 CLIENT: Final = "command_config"
 """The plan's key for pykraft's client settings. Findings about pykraft's own connections have it as their subject."""
-_UNKNOWN_PRINCIPAL: Final = "a principal that the files do not tell"
+_UNKNOWN_PRINCIPAL: Final = "an unknown principal"
 
 
 class _Problem(NamedTuple):
@@ -188,9 +188,11 @@ def _to_controller(own: Connection, server: Connection) -> Iterator[_Problem]:
         )
     who = principal or _UNKNOWN_PRINCIPAL
     if is_certain:
-        yield _Problem(blocker, Code.CLUSTER_ACTION, f"is {who} at the controllers, without ClusterAction", remedy, who)
+        yield _Problem(
+            blocker, Code.CLUSTER_ACTION, f"logs in to the controllers as {who}, without ClusterAction", remedy, who
+        )
     else:
-        problem = f"is {who} at the controllers, and needs ClusterAction there before any ACL is copied"
+        problem = f"logs in to the controllers as {who}, and needs ClusterAction there before any ACL is copied"
         yield _Problem(warning, Code.CLUSTER_ACTION, problem, f"unless it is a super user, {remedy}", principal or "")
 
 
@@ -243,10 +245,10 @@ def _rights_at_broker(
         " ClusterAction on the cluster with kafka-acls. Otherwise the brokers reject the controller once it takes over"
     )
     if is_allowed is False:
-        problem = f"is {principal} at the brokers, which deny it ClusterAction"
+        problem = f"logs in as {principal} to the brokers, which deny it ClusterAction"
         yield _Problem(blocker, Code.CLUSTER_ACTION_AT_BROKERS, problem, remedy)
     elif is_allowed is None:
-        problem = f"is {principal or _UNKNOWN_PRINCIPAL} at the brokers, and may lack ClusterAction there"
+        problem = f"logs in to the brokers as {principal or _UNKNOWN_PRINCIPAL}, and may lack ClusterAction there"
         yield _Problem(
             warning, Code.CLUSTER_ACTION_AT_BROKERS, problem, f"unless it has that right: {remedy}", "unknown"
         )

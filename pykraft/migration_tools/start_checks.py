@@ -223,13 +223,17 @@ def _no_controller_listener_names(name: str, config: KafkaConfig) -> Iterator[Fi
 def no_controller_listener(name: str, config: KafkaConfig) -> Iterator[Finding]:
     """Yield a blocker for each listener of the controllers that a broker opens or advertises itself."""
     for listener in config.controller_listener_names:
-        is_own = listener in config.listeners or listener in _advertised_if_known(config)
-        if is_own and listener != config.get(CONTROL_PLANE_LISTENER, "").upper():
+        keys = [
+            key
+            for key, names in (("listeners", config.listeners), (_ADVERTISED, _advertised_if_known(config)))
+            if listener in names
+        ]
+        if keys and listener != config.get(CONTROL_PLANE_LISTENER, "").upper():
             yield blocker(
                 Code.CONTROLLER_LISTENER_NAMES,
                 name,
-                f"{listener}, a listener of the controllers, is in listeners too",
-                "brokers have no controller listener: remove it from listeners and advertised.listeners",
+                f"{listener}, a listener of the controllers, is in {keys[0]} too",
+                f"brokers have no controller listener: remove it from {' and '.join(keys)}",
             )
 
 

@@ -4,7 +4,9 @@ import re
 
 import pytest
 
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
+from pykraft.migration_tools import start_checks
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.preflight_properties import check_properties
 
@@ -70,3 +72,10 @@ def test_a_control_plane_listener_that_was_removed_from_listeners_blocks():
     lines = f"listeners=PLAINTEXT://b:9092\n{MAP}=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CONTROL:PLAINTEXT\n"
     found = verdict(f"{BROKER}{lines}control.plane.listener.name=CONTROL\n")
     assert "blocker control-plane-listener:f:control.plane.listener.name" in found
+
+
+@pytest.mark.parametrize("key", ["listeners", "advertised.listeners"])
+def test_the_blocker_about_a_brokers_controller_listener_names_the_setting_that_has_it(key):
+    config = KafkaConfig.of({"controller.listener.names": "CONTROLLER", key: "PLAINTEXT://b:9092,CONTROLLER://b:9093"})
+    (finding,) = start_checks.no_controller_listener("broker", config)
+    assert (f" {key} " in finding.problem, finding.remedy.split()[-1]) == (True, key)
