@@ -575,7 +575,7 @@ class Handle(SetUpCalls):
 
         check_broker_id(node_id, "node_id")
         if node_id in self._state.history.controller_ids:
-            log.warning("%s", self._state.history.not_a_broker(node_id))
+            raise self._state.history.not_a_broker(node_id)
         directory = self._state.broker_directory(node_id)
         properties = broker_properties(self._threads[0].node.services, directory, node_id, mode, overrides)
         self._state.history.external_broker_ids.add(node_id)

@@ -231,6 +231,7 @@ def test_a_cluster_from_a_log_uses_its_oldest_brokers_release_and_keeps_the_meta
     [
         {"until": 5},
         {"from_log": INCIDENT, "brokers": 2},
+        {"from_log": INCIDENT, "brokers": 3},
         {"from_log": INCIDENT, "racks": ["a"]},
         {"from_log": INCIDENT, "until": 1},
         {"from_log": 3},

@@ -144,6 +144,10 @@ def test_requests_between_voters_or_to_a_standby_do_not_trigger_a_quorums_rules(
         q.requests("BrokerHeartbeat", broker=2)
     with pytest.raises(FaultError, match="2 is the id of a controller"):
         q.wait_event("broker_fenced", broker=2)
+    with pytest.raises(FaultError, match="2 is the id of a controller"):
+        q.broker_properties(node_id=2)
+    with pytest.raises(FaultError, match="racks='ab'"), testing.simulated_brokers(q, 2, racks="ab"):
+        pass
     with pytest.raises(FaultError, match="7 is not a controller of this quorum"):
         q.wait_leader(other_than=7)
     for sides in [(), ({1, 2, 3},), ({1, 2}, {2, 3}), (1, 2)]:

@@ -379,3 +379,46 @@ def test_subtest(kraft_controller, subtests):
     )
     errors = [name for name in ("called", "marked", "subtest") if f"ERROR at teardown of test_{name}" in printed]
     assert errors == ["marked", "subtest"], printed
+
+
+@pytest.mark.integration
+def test_a_test_may_use_several_clusters_and_fixtures_of_its_own(tmp_path: Path) -> None:
+    printed = run(
+        tmp_path,
+        """
+import pytest
+
+def test_both(kraft_controller, kraft_quorum, simulated_brokers):
+    for each in kraft_controller, kraft_quorum:
+        assert simulated_brokers(1, controller=each)[0].cluster_id == each.cluster_id
+
+class TestUnderAutouse:
+    @pytest.fixture(autouse=True)
+    def _controller(self, kraft_controller):
+        pass
+
+    @pytest.mark.kraft_controller(node_id=7)
+    def test_quorum(self, kraft_quorum):
+        assert kraft_quorum.leader
+
+@pytest.mark.kraft_controller(node_id=7)
+@pytest.mark.kraft_quorum(controllers=1, node_id=7)
+@pytest.mark.parametrize("name", ["kraft_controller", "kraft_quorum"])
+def test_parametrized(request, name):
+    assert request.getfixturevalue(name).node_id == 7
+
+def test_guess(kraft_controller, kraft_quorum, simulated_brokers):
+    with pytest.raises(pytest.fail.Exception, match="controller="):
+        simulated_brokers(1)
+
+@pytest.fixture
+def slow_controller(kraft_controller):
+    kraft_controller.on("UnregisterBroker", delay_s=1)
+    yield kraft_controller
+    kraft_controller.rules.clear()
+
+def test_a_fixture_may_clear_a_rule_that_never_fired(slow_controller):
+    assert [rule.applied for rule in slow_controller.rules] == [0]
+""",
+    )
+    assert "6 passed" in printed, printed

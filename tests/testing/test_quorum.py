@@ -136,3 +136,12 @@ def test_the_log_of_a_failover_names_the_new_role_of_each_voter(kraft_quorum, ca
         leader = q.wait_leader(other_than=q.kill_leader()).node_id
     assert f"Node {leader} moves from Candidate to Leader" in caplog.text
     assert f"to Follower of {leader}" in caplog.text
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("subdirectory", [".", "1"], ids=["of a controller", "of a quorum"])
+def test_a_quorum_of_one_opens_a_data_directory(tmp_path, subdirectory):
+    with pykraft.testing.controller(data_directory=tmp_path / subdirectory) as c, pykraft.testing.simulated_brokers(c):
+        c.create_topic("orders")
+    with pykraft.testing.quorum(1, data_directory=tmp_path, seed=5) as q:
+        assert (q.cluster_id, q.read(lambda image: set(image.topics_by_name))) == (c.cluster_id, {"orders"})

@@ -112,6 +112,8 @@ async def test_held_requests_can_be_released_and_fault_rules_deleted_over_http(
     assert await c.ask("GET", "/rules") == []
     with pytest.raises(ControlRequestError, match="there is no rule 3"):
         await c.ask("DELETE", "/rules/3")
+    with pytest.raises(ControlRequestError, match="wait_s"):
+        await c.ask("GET", "/?wait_s=5")
 
 
 @pytest.mark.integration

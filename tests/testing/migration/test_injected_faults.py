@@ -1,7 +1,4 @@
-"""Migration safety checks tolerate a test's injected faults, but still block data loss and unexplained lag.
-
-The basic cases are covered by release 0.4.0's tests, which are kept in tests/compatibility/frozen.
-"""
+"""Migration safety checks tolerate a test's injected faults, but still block data loss and unexplained lag."""
 
 import shutil
 
@@ -143,3 +140,23 @@ def test_nodes_can_be_restarted_while_the_migration_znode_has_no_data(m):
     m.broker(1).restart("migration")
     m.zookeeper.delete("/migration")
     m.controller.migration.wait("DUAL_WRITE", timeout_s=60)
+
+
+def test_a_rollback_needs_no_running_controller(m):
+    m.advance("dual-write")
+    m.controller.create_topic("payments")
+    assert m.zk_diff(timeout_s=60) == []
+    m.controller.kill()
+    m.rollback(timeout_s=30)
+    assert {broker.mode for broker in m.brokers} == {"zookeeper"}
+    assert "payments" in m.zookeeper.get_children("/brokers/topics")
+
+
+@pytest.mark.parametrize("fault", [{"hold": True}, {"error": "STALE_CONTROLLER_EPOCH"}], ids=["hold", "error"])
+def test_dual_write_begins_while_a_rule_keeps_metadata_from_a_broker(m, fault):
+    rule = m.controller.on("UpdateMetadata", broker=1, **fault)
+    m.advance("dual-write", timeout_s=20)
+    rule.wait(timeout_s=60)
+    rule.release()
+    m.advance("finalized")
+    assert {broker.mode for broker in m.brokers} == {"kraft"}

@@ -12,11 +12,14 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.transport import BlockingConnection
+from tests.log_tools.samples import DATA
+from tests.support.in_process import in_memory_zookeeper, run
 from tests.support.proxies import open_directly
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 
+TREE = DATA / "zookeeper/zookeeper-before.json"
 LONG_MAX = str(2**63 - 1)
 CREDENTIAL = {"SCRAM-SHA-256": "salt=c2FsdA==,stored_key=AAAA,server_key=AAAA,iterations=4096"}
 KEY_PASSWORD = "listener.name.tls.ssl.key.password"
@@ -195,3 +198,18 @@ def test_the_web_ui_shows_an_acl_that_cannot_be_written_to_zookeeper(kafka_migra
         return "Group:a/b: no znode can have" in page and "No differences" not in page
 
     until(shows_it, "the page names the ACL", deadline_s=20)
+
+
+@migration(controller_settings=AUTHORIZER)
+def test_zk_diff_reports_an_acl_that_zookeeper_lacks_and_a_rollback_can_accept_its_loss(kafka_migration):
+    m = kafka_migration
+    m.advance("dual-write")
+    send(m, CreateAclsRequestData(creations=[AclCreation(3, "a/b", 3, "User:a", "*", 3, 3)]))
+    assert m.zk_diff() == ["LogOnlyAcl Group:a/b"]
+    m.controllers.stop()
+    with in_memory_zookeeper(TREE) as (_, zookeeper):
+        source = "--data", m.controllers.log_dirs[0], "--timeout", 0
+        lines = run("zk", "diff", "--zookeeper", zookeeper, *source, "--json").documents()
+    assert [(line["type"], line["subject"]) for line in lines if line.get("problem")] == [("LogOnlyAcl", "Group:a/b")]
+    m.controllers.start()
+    m.rollback(accept=["zookeeper-lacks:Group:a/b"])
