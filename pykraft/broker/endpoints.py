@@ -13,12 +13,6 @@ if TYPE_CHECKING:
 
 NODE_LISTENER: Final = "PYKRAFT_BROKERS"
 """The name of the loopback listener that a test cluster adds if its settings specify no inter-broker listener."""
-NODE_PRINCIPAL: Final = "Node:pykraft"
-"""The principal given to a test cluster's internal plaintext connections.
-
-These are the connections to NODE_LISTENER and, if the brokers use TLS or SASL, to the controllers. No client can
-authenticate as this principal, because authentication only yields `User:` principals.
-"""
 
 
 class ListenerAddress(Protocol):

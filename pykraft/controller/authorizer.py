@@ -14,6 +14,7 @@ from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_netw
 from typing import Final, TypeAlias
 
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.errors import PykraftError
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Acl
@@ -71,6 +72,11 @@ WILDCARD: Final = "*"
 """The ACL host that matches every host, and the LITERAL resource name that matches every resource."""
 EVERYONE: Final = "Everyone:pykraft"
 """A special entry for super.users that matches all principals, so that ACLs are stored but not enforced."""
+NODE_PRINCIPAL: Final = "Node:pykraft"
+"""The principal of the plaintext connections between a test's own nodes, which the fixtures make a super user.
+
+No client can authenticate as this principal, because authentication only yields `User:` principals.
+"""
 WILDCARD_PRINCIPAL: Final = "User:*"
 CACHED_RANGES_MAX: Final = 1_000
 
@@ -110,14 +116,22 @@ def authorized_operations(authorize: Authorize, resource_type: AclResourceType, 
     return sum(1 << operation for operation in OPERATIONS[resource_type] if authorize(operation, resource_type, name))
 
 
+class AuthorizerNotReadyError(PykraftError):
+    """The ACLs are not loaded yet, and the principal is no super user (AuthorizerNotReadyException)."""
+
+
 class Authorizer:
     """Authorizes requests against the committed ACLs, by the rules of Kafka's StandardAuthorizer.
 
     A super user may do anything. Any other user needs a matching ALLOW ACL and no matching DENY ACL. For a resource
     without ACLs, allow.everyone.if.no.acl.found decides. Without authorizer.class.name, everything is permitted.
+
+    With `is_loading`, only super users can be authorized until `complete_initial_load`. A controller that starts does
+    not know which of its records are committed, so a resource that seems to have no ACL may have one.
     """
 
-    def __init__(self, config: ControllerConfig) -> None:
+    def __init__(self, config: ControllerConfig, *, is_loading: bool = False) -> None:
+        self._is_loading = is_loading
         self._is_enforcing = bool(config.authorizer_class_name) and EVERYONE not in config.super_users
         self._has_cidr_acls = config.release.has_cidr_acls
         self._super_users = frozenset(config.super_users)
@@ -140,16 +154,24 @@ class Authorizer:
             if now is not None:
                 self._add(acl_id, now)
 
-    def needs_acls(self, principal: str) -> bool:
-        """Whether the ACLs decide what `principal` may do, because there is an authorizer and it is no super user."""
-        return self._is_enforcing and principal not in self._super_users
+    def complete_initial_load(self) -> None:
+        """Note that the ACLs are those of the committed log."""
+        self._is_loading = False
 
     def authorize(
         self, principal: str, host: str, operation: AclOperation, resource_type: AclResourceType, name: str
     ) -> bool:
-        """Whether `principal` (`Type:name`) may do this to a resource from the address `host`."""
-        if not self.needs_acls(principal):
+        """Whether `principal` (`Type:name`) may do this to a resource from the address `host`.
+
+        Raises AuthorizerNotReadyError.
+        """
+        if not self._is_enforcing or principal in self._super_users:
             return True
+        if self._is_loading:
+            raise AuthorizerNotReadyError(
+                f"{principal!r} is not in super.users, and this controller serves only super users until a leader has"
+                " given it the ACLs"
+            )
         acls = list(self._on(resource_type, name))
         if not acls:
             return self._allows_without_acls

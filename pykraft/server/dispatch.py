@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from msgspec.structs import replace
 
+from pykraft.controller.authorizer import AuthorizerNotReadyError
 from pykraft.controller.errors import ApiError
 from pykraft.controller.result import Requester
 from pykraft.gate import NoResponseError
@@ -33,6 +34,11 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 ERROR_MESSAGE_MAX: Final = 1_000
+_ELECTION_APIS: Final = frozenset({ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END_QUORUM_EPOCH})
+_QUORUM_APIS: Final = _ELECTION_APIS | {ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.DESCRIBE_QUORUM}
+_NO_SUPER_USER: Final = (
+    "Rejected %s from %s: %s. If that is a voter, add its principal to super.users on every controller."
+)
 
 
 class EncodedResponse(NamedTuple):
@@ -133,6 +139,9 @@ async def handle_decoded(
     except ApiError as error:
         code = error.code
         rejected = RequestError(error.code, error.message)
+    except AuthorizerNotReadyError as error:
+        rejected = _not_ready(context, error)
+        code = rejected.code
     except (BadRequestError, NoResponseError):
         raise
     except Exception:
@@ -155,6 +164,20 @@ async def handle_decoded(
             return encode_response(context.api_key, version, correlation_id, response)
 
     return EncodedResponse(response, await _in_thread_if_large(encode), code)
+
+
+def _not_ready(context: RequestContext, error: AuthorizerNotReadyError) -> RequestError:
+    """Return the error for a request that cannot be authorized yet, and warn once if the request is a voter's.
+
+    Kafka's error is UNKNOWN_SERVER_ERROR, which a broker would pass on to the client whose request it forwards. A node
+    that has not loaded the log is not the active controller, so outside the quorum's APIs the error says that instead.
+    """
+    warned = context.services.logged_warnings
+    if context.api_key in _ELECTION_APIS and _NO_SUPER_USER not in warned:
+        warned.add(_NO_SUPER_USER)
+        log.warning(_NO_SUPER_USER, context.api_key.name, context.peer, error)
+    is_of_quorum = context.api_key in _QUORUM_APIS and not context.requester.forwarded
+    return RequestError(ErrorCode.UNKNOWN_SERVER_ERROR if is_of_quorum else ErrorCode.NOT_CONTROLLER, f"{error}.")
 
 
 def _injected(error: ErrorCode) -> str:

@@ -48,6 +48,7 @@ from pykraft.server.maintenance import run_maintenance
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, bind
 from pykraft.server.network.listener_security import ListenerSecurity
+from pykraft.server.network.own_connections import OwnConnections
 from pykraft.server.problem_reports import reporting_differences
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.formation import Membership, Origin, open_membership
@@ -129,7 +130,7 @@ class Node:
             writer=self.writer,
             quorum=quorum,
             log=log,
-            authorizer=Authorizer(config),
+            authorizer=Authorizer(config, is_loading=True),
             mutation_quotas=ControllerMutationQuotas(
                 config.controller_quota_window_num, config.controller_quota_window_size_seconds * 1000
             ),
@@ -184,7 +185,7 @@ class Node:
             log.info("%s: node %d of cluster %s at %s", started, node_id, self.cluster_id, self.address)
 
     async def load_snapshot(self) -> None:
-        """Load the latest snapshot into the image, so that its ACLs and credentials apply from the first request on.
+        """Load the latest snapshot into the image, so that its credentials apply from the first request on.
 
         This needs no leader, because a snapshot has only committed records.
         """
@@ -240,6 +241,7 @@ class Node:
             writer=self.writer,
             loader=self._loader,
             missing_registration=self._missing_registration,
+            on_caught_up=self.services.authorizer.complete_initial_load,
         ).run()
 
     def _missing_registration(self, image: MetadataImage) -> ControllerRegistration | None:
@@ -248,6 +250,8 @@ class Node:
         return missing_registration(image, config, self._incarnation_id, self._endpoints, is_voter=is_voter)
 
     def _on_leader_change(self, leader_id: int | None, epoch: int) -> None:
+        if leader_id == self.services.config.node_id:
+            self.services.authorizer.complete_initial_load()
         if self.migration is not None:
             timestamps_ms = self.log.epoch_timestamps_ms() if leader_id == self.services.config.node_id else {}
             self.migration.runner.leader_changed(leader_id, epoch, self.log.epochs, timestamps_ms)
@@ -295,13 +299,17 @@ async def run_node(
             if metrics_sockets and settings.metrics is not None:
                 settings = replace(settings, metrics=HostPort(settings.metrics[0], _port(metrics_sockets)))
                 emit = with_ready(emit, metrics=str(settings.metrics))
-            bound[0] = bound[0]._replace(principal=settings.plaintext_principal)
+            bound[0] = bound[0]._replace(
+                principal=settings.plaintext_principal, own_connections=settings.own_connections
+            )
             endpoints = [each.endpoint for each in bound]
             config = replace(config, properties=_own_properties(config, settings, endpoints))
             now_ms, unsent = wall_clock(), UnsentResponses()
             send, leader_changes = trio.open_memory_channel[LeaderChanged](LEADER_CHANGES_MAX)
             raft = _raft_config(config, membership, endpoints)
-            quorum = _quorum(config, raft, storage, gate, rng, now_ms, send.send_nowait, unsent)
+            quorum = _quorum(
+                config, raft, storage, gate, rng, now_ms, send.send_nowait, unsent, settings.own_connections
+            )
             node = Node(
                 config,
                 cluster_id=storage.cluster_id,
@@ -520,6 +528,7 @@ def _quorum(
     now_ms: Callable[[], int],
     on_leader_change: Callable[[LeaderChanged], None],
     unsent: UnsentResponses,
+    own_connections: OwnConnections | None,
 ) -> QuorumDriver:
     own = VoterNode(ReplicaKey(raft.node_id, raft.directory_id), raft.endpoints)
     statistics = QuorumStatistics()
@@ -527,7 +536,7 @@ def _quorum(
     def connect() -> VoterConnections:
         own = _own_security(config, config.controller_listener_names[0])
         return VoterConnections(
-            config.node_id, config.controller_quorum_request_timeout_ms, gate, own, statistics.traffic
+            config.node_id, config.controller_quorum_request_timeout_ms, gate, own, statistics.traffic, own_connections
         )
 
     return QuorumDriver(

@@ -21,6 +21,7 @@ from pykraft.log.errors import LogStateError
 from pykraft.log.meta_properties import FILE_NAME, read_meta_properties
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_from_text
 from pykraft.security.settings import ANONYMOUS
+from pykraft.server.network.own_connections import OwnConnections
 
 if TYPE_CHECKING:
     from pykraft.server.migration.session import ZooKeeperClient
@@ -99,6 +100,8 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """A function that is run instead of `run_node`, with the same arguments; a replay sets this."""
     plaintext_principal: str = ANONYMOUS
     """The principal of all peers of the first listener, if that is PLAINTEXT."""
+    own_connections: OwnConnections | None = None
+    """The connections between a test's controllers, which get their own principal on a PLAINTEXT listener."""
     logs_start_without_leader: bool = False
     """Whether to log the startup line as soon as the node listens, as Kafka does, instead of when it is ready."""
 

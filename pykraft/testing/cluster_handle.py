@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from pykraft.broker import broker as in_memory_broker
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, server_of
-from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
+from pykraft.broker.endpoints import NODE_LISTENER
 from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
 from pykraft.broker.storage.record_batch import encode_with_headers
@@ -32,6 +32,7 @@ from pykraft.common.ports import check_port
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
+from pykraft.controller.authorizer import NODE_PRINCIPAL
 from pykraft.controller.configs.broker_definitions import REPLICATION_QUOTAS
 from pykraft.controller.known_keys import check_keys
 from pykraft.errors import PykraftError

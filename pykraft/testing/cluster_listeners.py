@@ -10,13 +10,14 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
+from pykraft.broker.endpoints import NODE_LISTENER
 from pykraft.broker.network.listener_settings import listener_protocols
 from pykraft.broker.state import HOST
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
+from pykraft.controller.authorizer import NODE_PRINCIPAL
 from pykraft.security.login_contexts import require_context
 from pykraft.security.settings import SecuritySettings
 from pykraft.testing.cluster_layout import BrokerSpec, check_hosts, check_number, local_host

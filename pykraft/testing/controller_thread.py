@@ -174,7 +174,11 @@ class ControllerThread:
             return self._run.awaited
         if len(voters := self.config.voter_ids) > 1 or self.config.has_dynamic_quorum:
             ids = ", ".join(map(str, sorted(voters)))
-            return f"a leader, which takes a majority of the voters {ids}{self.slow_disk_advice}"
+            needs_super_users = (
+                self.config.authorizer_class_name and self.config.controller_protocol.name != "PLAINTEXT"
+            )
+            super_users = ", each with a principal in super.users" if needs_super_users else ""
+            return f"a leader, which takes a majority of the voters {ids}{super_users}{self.slow_disk_advice}"
         return "its metadata log to be loaded"
 
     @property

@@ -19,9 +19,11 @@ from msgspec.structs import replace
 
 from pykraft.config.errors import ConfigError
 from pykraft.config.setting_text import setting_texts
+from pykraft.controller.authorizer import NODE_PRINCIPAL
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import check_keys
 from pykraft.log.files import without_sync
+from pykraft.server.network.own_connections import OwnConnections
 from pykraft.server.node import Node, run_node
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.blocks import explained_block
@@ -32,6 +34,7 @@ from pykraft.testing.handle import Handle
 if TYPE_CHECKING:
     from pykraft.zookeeper.fake.server import FakeZooKeeper
 
+_BETWEEN_CONTROLLERS: Final = OwnConnections(NODE_PRINCIPAL)
 _SET_BY_ARGUMENT: Final = {
     **dict.fromkeys(("log.dir", "log.dirs", "metadata.log.dir"), "data_directory"),
     **dict.fromkeys(("listeners", "advertised.listeners"), "host and port"),
@@ -123,10 +126,13 @@ def node_of(
 ) -> tuple[NodeSettings, ControllerConfig]:
     """Turn the options of `controller` into the settings and the configuration of a node. Raises ConfigError."""
     client = None if zookeeper is None or isinstance(zookeeper, str) else zookeeper.client
-    settings = NodeSettings(directory, host, port, cluster_id=cluster_id, seed=seed, zookeeper=client)
+    settings = NodeSettings(
+        directory, host, port, cluster_id=cluster_id, seed=seed, zookeeper=client, own_connections=_BETWEEN_CONTROLLERS
+    )
     if not isinstance(like_kafka, bool):
         raise ConfigError(f"like_kafka={like_kafka!r}: give True or False")
-    return settings, replace(_config(release, node_id, zookeeper, overrides), like_kafka=like_kafka)
+    config = _config(release, node_id, zookeeper, overrides)
+    return settings, replace(config, like_kafka=like_kafka, super_users=(*config.super_users, NODE_PRINCIPAL))
 
 
 async def serve_controller(

@@ -23,7 +23,7 @@ from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterR
 from pykraft.protocol.messages.update_raft_voter_response import UpdateRaftVoterResponseData
 from pykraft.server.node import Node
 from pykraft.server.registry import handler
-from pykraft.testing import quorum, serve_controller
+from pykraft.testing import serve_controller
 from tests.protocol.values import message_value
 from tests.server.client import connected, envelope, register
 
@@ -186,14 +186,3 @@ async def test_a_forwarded_request_is_allowed_without_an_authorizer(node: Node) 
         await register(client, node)
         response = await client.ask(envelope(TOPIC, 7), 0)
     assert created(response.response_data) == 0
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize(("super_user", "counts"), [("User:admin", {1, 2}), ("User:ANONYMOUS", {0})])
-def test_each_controller_warns_at_most_once_of_a_voter_that_is_no_super_user(caplog, super_user, counts):
-    settings = {"authorizer_class_name": STANDARD_AUTHORIZER, "allow_everyone_if_no_acl_found": True}
-    with quorum(2, super_users=super_user, **settings) as q:
-        assert q.leader
-    threads = [record.thread for record in caplog.records if "super.users" in record.getMessage()]
-    assert len(threads) in counts
-    assert len(threads) == len(set(threads))

@@ -277,6 +277,7 @@ async def test_a_voter_with_a_different_cluster_id_is_reported_without_flooding_
         await until(lambda: first.named("no_leader"))
     reason = first.named("no_leader")[0]["reason"]
     assert f"voter 2 at {addresses[2]} (INCONSISTENT_CLUSTER_ID)" in reason
-    assert "pykraft log recover" in reason
+    assert "cluster.id" in reason
+    assert "log recover" not in reason
     assert caplog.text.count("Ignoring an inconsistent response") == 2
     assert caplog.text.count("the leader is None") == 2

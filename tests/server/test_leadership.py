@@ -59,7 +59,7 @@ class Voter:
         )
         self.writer.subscribe(self.authorizer.update)
         shared = {"writer": self.writer, "loader": loader}
-        self.standby = Standby(quorum=self, missing_registration=lambda _: None, **shared)
+        self.standby = Standby(quorum=self, missing_registration=lambda _: None, on_caught_up=lambda: None, **shared)
         self.leadership = LeadershipTask(
             node_id=NODE_ID,
             incarnation_id=bytes(16),

@@ -8,10 +8,9 @@ from __future__ import annotations
 from typing import Any, Final, cast
 
 from pykraft.broker.context import ClientContext
-from pykraft.broker.endpoints import NODE_PRINCIPAL
 from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.controller.authorizer import NODE_PRINCIPAL, AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
 from pykraft.controller.tokens import token_hmac
 from pykraft.image.model import DelegationToken

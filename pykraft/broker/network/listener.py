@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import trio
 from msgspec.structs import replace
 
-from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
+from pykraft.broker.endpoints import NODE_LISTENER
 from pykraft.broker.metadata.zk_replicas import CONTROL_APIS
 from pykraft.broker.network.conditions import HEALTHY, ListenerFaults
 from pykraft.broker.network.connection import Exchange, Observer
@@ -22,6 +22,7 @@ from pykraft.broker.state import BrokerState
 from pykraft.broker.unsupported import gets_random_controller, is_librdkafka, served_versions
 from pykraft.common import real_time
 from pykraft.common.ports import open_listeners
+from pykraft.controller.authorizer import NODE_PRINCIPAL
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError

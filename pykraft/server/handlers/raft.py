@@ -8,14 +8,10 @@ replicas' times, v2 directory ids and endpoints.
 
 - A node that has always been the only voter remains leader when a request has a later epoch. It denies the vote, and
   rejects BeginQuorumEpoch and EndQuorumEpoch with INCONSISTENT_VOTER_SET (94). Kafka 3.8 and later step down instead.
-- DescribeQuorum needs DESCRIBE on the cluster, the others CLUSTER_ACTION. A voter that is no super user is admitted
-  with a warning. Kafka rejects it until the ACLs are loaded (StandardAuthorizerData.authorize).
+- DescribeQuorum needs DESCRIBE on the cluster, the others CLUSTER_ACTION.
 """
 
 from __future__ import annotations
-
-import logging
-from typing import Final
 
 from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
@@ -23,25 +19,8 @@ from pykraft.raft.events import RaftRequest, RaftResponse
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext
 
-log = logging.getLogger(__name__)
-
-_NO_SUPER_USER: Final = (
-    "A voter's principal %r is not in super.users. pykraft admits it, but a quorum of Kafka's controllers would elect"
-    " no leader, because they admit only super users until a leader has given them the ACLs. Add the controllers'"
-    " principals to super.users on every controller."
-)
-
 
 @handles(ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END_QUORUM_EPOCH, needs=AclOperation.CLUSTER_ACTION)
 @handles(ApiKey.DESCRIBE_QUORUM, needs=AclOperation.DESCRIBE, forwardable=True)
 async def handle(context: RequestContext, request: RaftRequest) -> RaftResponse:
-    if context.api_key is not ApiKey.DESCRIBE_QUORUM:
-        _warn_unless_super_user(context)
     return await context.services.quorum.ask(request, context.api_version, context.requester.listener)
-
-
-def _warn_unless_super_user(context: RequestContext) -> None:
-    services, principal = context.services, context.requester.principal
-    if services.authorizer.needs_acls(principal) and _NO_SUPER_USER not in services.logged_warnings:
-        services.logged_warnings.add(_NO_SUPER_USER)
-        log.warning(_NO_SUPER_USER, principal)

@@ -16,6 +16,7 @@ from pykraft.controller.result import Requester
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
+from pykraft.server.network.own_connections import OwnConnections
 
 if TYPE_CHECKING:
     from pykraft.security.login import SaslServerAuthenticator
@@ -38,13 +39,17 @@ _numbers: Final = count()
 class Connection:
     """An accepted connection. `peer` is `host:port`, `listener` is the listener's name; cancelling `scope` closes it.
 
-    Raises OSError if the peer has reset the connection already.
+    A peer without SASL is `principal`, unless the connection is among `own`. Raises OSError if the peer has reset the
+    connection already.
     """
 
-    def __init__(self, stream: trio.SocketStream, listener: str, principal: str) -> None:
+    def __init__(
+        self, stream: trio.SocketStream, listener: str, principal: str, own: OwnConnections | None = None
+    ) -> None:
         self.socket, self.listener = stream.socket, listener
         self.host, port = stream.socket.getpeername()[:2]
-        self.peer = str(HostPort(self.host, port))
+        self._own, self._ends = own, (HostPort(self.host, port), HostPort(*stream.socket.getsockname()[:2]))
+        self.peer = str(self._ends[0])
         self.number = next(_numbers)
         self.principal = principal
         """The peer's principal if there is no SASL: from its TLS certificate, or else the listener's default."""
@@ -58,6 +63,8 @@ class Connection:
 
     def requester(self, client_id: str | None) -> Requester:
         """Return the sender of a request with this client id."""
+        if self._own is not None and self._own.has(*self._ends):
+            return Requester(self._own.principal, self.host, client_id, listener=self.listener)
         if self.login is None or (identity := self.login.identity) is None:
             return Requester(self.principal, self.host, client_id, listener=self.listener)
         return Requester(

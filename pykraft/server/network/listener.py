@@ -32,6 +32,7 @@ from pykraft.server.network.accept import serve_connections
 from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, HANDSHAKES_AT_ONCE, Arrivals
 from pykraft.server.network.connection import Connection
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
+from pykraft.server.network.own_connections import OwnConnections
 from pykraft.server.unsent import UnsentResponses
 from pykraft.transport import FRAME_BYTES_MAX, FrameStream
 
@@ -57,6 +58,7 @@ class BoundListener(NamedTuple):
     endpoint: Endpoint
     security: ListenerSecurity | None = None
     principal: str = ANONYMOUS
+    own_connections: OwnConnections | None = None
 
 
 class Responder(Protocol):
@@ -134,7 +136,7 @@ class Listener:
     async def serve_connection(self, listener: BoundListener, stream: trio.SocketStream) -> None:
         """Handle a connection's requests until it ends or the listener stops. The caller closes the socket."""
         try:
-            connection = Connection(stream, listener.endpoint.name, listener.principal)
+            connection = Connection(stream, listener.endpoint.name, listener.principal, listener.own_connections)
         except OSError:
             return
         if self._limits is not None and not self._has_room(connection, self._limits):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import logging
-import os
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -14,7 +13,7 @@ from typing import Final, cast
 import trio
 
 from pykraft.controller.result import ControlRecord
-from pykraft.errors import PykraftError, root_causes
+from pykraft.errors import PykraftError
 from pykraft.gate import Gate
 from pykraft.log.batch import check_crc, encode_control_batch, iter_headers, read_header, whole_batches
 from pykraft.log.disk import DiskOperation, DiskStep
@@ -22,7 +21,7 @@ from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogError, OffsetOutOfRangeError
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import FILE_NAME, write_quorum_state
-from pykraft.protocol.errors import ErrorCode, error_name
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
@@ -35,6 +34,7 @@ from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import Endpoint, VoterNode, VoterSet
 from pykraft.server.clock import without_pauses
 from pykraft.server.quorum.commits import require_leader, wait_committed
+from pykraft.server.quorum.failures import Failure
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.quorum.voter_changes import VoterChanges, VoterClient, VoterRequest
@@ -136,7 +136,7 @@ class QuorumDriver:
         self._appending = trio.Lock()
         self._rescheduled = trio.Event()
         self._next_ignored_report_ms = 0
-        self.failures: dict[Endpoint, str | None] = {}
+        self.failures: dict[Endpoint, Failure | None] = {}
         """Why the latest request to each address failed; None if it got a response without a top-level error."""
 
     @property
@@ -459,7 +459,7 @@ class QuorumDriver:
             self._next_ignored_report_ms = self._now_ms() + IGNORED_REPORT_INTERVAL_MS
         log.log(logging.WARNING if is_due else logging.DEBUG, "Ignoring an inconsistent response: %s", reason)
 
-    def _note_outcome(self, endpoint: Endpoint | None, failure: str | None) -> None:
+    def _note_outcome(self, endpoint: Endpoint | None, failure: Failure | None) -> None:
         if len(self.failures) >= FAILURES_KEPT_MAX:
             self.failures.clear()
         if endpoint is not None:
@@ -474,12 +474,12 @@ class QuorumDriver:
             response = await self._others.ask(effect.endpoint, effect.request)
         except VoterUnreachableError as error:
             log.debug("%s", error)
-            self._note_outcome(effect.endpoint, _shortest_reason(error))
+            self._note_outcome(effect.endpoint, Failure.of_exception(error))
             await self._step(events.RequestFailed(effect.request_id))
         except UnknownRequestError:
             await self._step(events.RequestFailed(effect.request_id, is_unsupported=True))
         else:
-            self._note_outcome(effect.endpoint, error_name(response.error_code) if response.error_code else None)
+            self._note_outcome(effect.endpoint, Failure.of_code(response.error_code) if response.error_code else None)
             if self.role is not Role.LEADER and self._appending.locked():
                 # An append that this node started as the leader must end before it follows or leads on that log.
                 async with self._appending:
@@ -543,15 +543,6 @@ class QuorumDriver:
             log.error("%s", damage)
             effect.response.responses[0].partitions[0].error_code = ErrorCode.KAFKA_STORAGE_ERROR
         return effect.with_records(records, self.epoch)
-
-
-def _shortest_reason(error: BaseException) -> str:
-    """Return the innermost cause of a failed request in a few words, such as `Connection refused`."""
-    while isinstance(error, BaseExceptionGroup) or error.__cause__ is not None:
-        error = error.__cause__ or next(iter(root_causes(error)))
-    if isinstance(error, ConnectionError) and error.errno:
-        return os.strerror(error.errno)
-    return str(error) or "the request timed out"
 
 
 async def _end_node(error: Exception) -> None:

@@ -9,9 +9,11 @@ from typing import Final, NamedTuple, Protocol
 import trio
 
 from pykraft.common.address import HostPort
+from pykraft.common.wording import some
 from pykraft.raft.config import RECOVER_QUORUM, QuorumConfig
 from pykraft.raft.voter_set import Endpoint, VoterSet
 from pykraft.server.events import Emit
+from pykraft.server.quorum.failures import Failure
 
 log = logging.getLogger(__name__)
 
@@ -20,6 +22,7 @@ PATIENCE_S_MIN: Final = 4.0
 REPEAT_S_MIN: Final = 30.0
 REPEAT_S_MAX: Final = 600.0
 """The longest interval between warnings about a missing leader. The interval doubles from REPEAT_S_MIN."""
+_NO_RESPONSE: Final = Failure("no response yet")
 
 
 class Watched(Protocol):
@@ -38,7 +41,7 @@ class Watched(Protocol):
     def kraft_version(self) -> int: ...
 
     @property
-    def failures(self) -> Mapping[Endpoint, str | None]: ...
+    def failures(self) -> Mapping[Endpoint, Failure | None]: ...
 
 
 class Waiting(NamedTuple):
@@ -80,7 +83,8 @@ def describe_waiting(quorum: Watched, config: QuorumConfig) -> Waiting:
         )
     addresses = {voter.key.id: config.address_among(voter.endpoints) for voter in voters}
     others = {node_id: [at] if at else [] for node_id, at in addresses.items() if node_id != config.node_id}
-    missing = sorted(node_id for node_id, at in others.items() if not at or failures.get(at[0], "") is not None)
+    outcomes = {node_id: failures.get(at[0], _NO_RESPONSE) if at else _NO_RESPONSE for node_id, at in others.items()}
+    failed = {node_id: failure for node_id, failure in sorted(outcomes.items()) if failure is not None}
     states = "; ".join(f"voter {node_id} at {_state(others[node_id], failures)}" for node_id in sorted(others))
     if quorum.is_voter:
         role = "this node is one of them"
@@ -92,18 +96,23 @@ def describe_waiting(quorum: Watched, config: QuorumConfig) -> Waiting:
     summary = (
         f"an election needs {majority} of the {len(voters)} voters, and {role}. Waiting for {states or 'that voter'}."
     )
-    if len(others) - len(missing) + quorum.is_voter >= majority:
-        return Waiting(missing, f"{summary} Check that the voters reach each other and have the same voter set.")
-    return Waiting(
-        missing,
-        f"{summary} Start the missing voters with their data directories. Only if they are lost for good,"
-        f" {RECOVER_QUORUM}.",
-    )
+    advice = [
+        f"This node is rejected by the running voter {some(str(n) for n in failed if failed[n].remedy == remedy)}:"
+        f" {remedy}."
+        for remedy in dict.fromkeys(each.remedy for each in failed.values() if each.remedy)
+    ]
+    if len(others) - sum(not each.remedy for each in failed.values()) + quorum.is_voter < majority:
+        advice.append(
+            f"Start the missing voters with their data directories. Only if they are lost for good, {RECOVER_QUORUM}."
+        )
+    elif not advice:
+        advice.append("Check that the voters reach each other and have the same voter set.")
+    return Waiting([*failed], " ".join([summary, *advice]))
 
 
-def _state(addresses: Sequence[Endpoint], failures: Mapping[Endpoint, str | None]) -> str:
+def _state(addresses: Sequence[Endpoint], failures: Mapping[Endpoint, Failure | None]) -> str:
     if not addresses:
         return "an unknown address"
     address = HostPort(*addresses[0])
-    failure = failures.get(address, "no response yet") or "responds, but names no working leader"
-    return f"{address} ({failure})"
+    failure = failures.get(address, _NO_RESPONSE)
+    return f"{address} ({'responds, but names no working leader' if failure is None else failure.reason})"

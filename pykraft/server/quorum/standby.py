@@ -36,6 +36,7 @@ class Standby:
     """Replays the committed log and registers this controller while another node is the leader.
 
     `missing_registration(image)` returns the registration that this node still has to send, or None.
+    `on_caught_up` is called whenever the image has metadata and has reached the high watermark.
     """
 
     def __init__(
@@ -45,7 +46,9 @@ class Standby:
         writer: Writer,
         loader: ImageLoader,
         missing_registration: Callable[[MetadataImage], ControllerRegistration | None],
+        on_caught_up: Callable[[], None],
     ) -> None:
+        self._on_caught_up = on_caught_up
         self._quorum = quorum
         self._writer = writer
         self._loader = loader
@@ -97,7 +100,11 @@ class Standby:
         )
 
     async def _catch_up(self, image: MetadataImage, publish: Callable[[], None]) -> MetadataImage:
-        return await self._loader.catch_up(image, publish, self._quorum.high_watermark or 0)
+        high_watermark = self._quorum.high_watermark
+        image = await self._loader.catch_up(image, publish, high_watermark or 0)
+        if high_watermark is not None and image.features:
+            self._on_caught_up()  # The writer publishes the image before any other task runs.
+        return image
 
     async def _announce(self) -> None:
         """Keep this controller's registration and its entry in the voter set up to date."""

@@ -19,6 +19,7 @@ from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.raft.requests import is_pre_vote
 from pykraft.raft.voter_set import Endpoint
 from pykraft.security.client import ClientSecurity
+from pykraft.server.network.own_connections import OwnConnections
 from pykraft.transport import Connection, FrameError, Traffic, next_login_s, secured
 
 PRE_VOTE_FROM: Final = 2
@@ -53,7 +54,9 @@ class VoterConnections:
         gate: Gate,
         security: ClientSecurity | None = None,
         traffic: Traffic | None = None,
+        own: OwnConnections | None = None,
     ) -> None:
+        self._own = own
         self._traffic = traffic
         self._request_timeout_s = request_timeout_ms / 1000
         self._client_id = f"raft-client-{node_id}"
@@ -104,6 +107,8 @@ class VoterConnections:
         host, port = endpoint
         stream = await trio.open_tcp_stream(host, port)
         try:
+            if self._own is not None and self._security is None:  # With TLS or SASL, a voter has its own login.
+                self._own.add(stream.socket)
             began_s = trio.current_time()
             secured_stream, session_ms = await secured(stream, host, self._security)
             connection = Connection(
