@@ -57,6 +57,7 @@ def quorum_of(
                     shared | {"node.id": str(node_id), "broker.id": str(node_id)}, options.release
                 ),
                 like_kafka=config.like_kafka,
+                guards_protection=config.guards_protection,
             ),
         )
         for node_id, port in ports.items()

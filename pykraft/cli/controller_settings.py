@@ -72,7 +72,7 @@ def configure(options: argparse.Namespace, environment: Mapping[str, str]) -> tu
     if formation.initial_controllers and not properties.get(BOOTSTRAP_SERVERS):
         properties[BOOTSTRAP_SERVERS] = ",".join(str(each.address) for each in formation.initial_controllers)
     config = ControllerConfig.from_properties(properties, options.release, strict=True)
-    config = replace(config, like_kafka=options.like_kafka)
+    config = replace(config, like_kafka=options.like_kafka, guards_protection=not options.like_kafka)
     settings = settings_from_config(config, options.data, options.listen or _default_listen(config, formation, root))
     if options.data is None and root is not None:
         settings = replace(settings, data_directory=data_directory(root, config.properties.metadata_log_directory))

@@ -40,6 +40,8 @@ A migration copies one chunk per step.
 
 ZNODES_PER_TURN: Final = 1_000
 """The number of config or ACL znodes to decode before yielding to other tasks."""
+ACLS_PER_PROBE: Final = 100
+"""The number of ACL znodes to read at once when only the existence of an ACL matters."""
 
 K = TypeVar("K")
 _Unreadable: TypeAlias = dict[str, ZnodeError] | None
@@ -277,6 +279,19 @@ async def _read(port: ZooKeeperPort, wanted: Sequence[str]) -> list[tuple[str, D
     results = await get_data_many(port, wanted) if wanted else []
     found = [(path, data_of(path, result)) for path, result in zip(wanted, results, strict=True)]
     return [(path, data) for path, data in found if data is not None]
+
+
+async def has_acls(port: ZooKeeperPort) -> bool:
+    """Return whether ZooKeeper holds an ACL of Kafka's. A malformed ACL znode counts. Raises ZooKeeperError."""
+    wanted = list(await _acl_resources(port))
+    for begin in range(0, len(wanted), ACLS_PER_PROBE):
+        for path, found in await _read(port, wanted[begin : begin + ACLS_PER_PROBE]):
+            try:
+                if acl_znodes.decode_acl_entries(path, found.data):
+                    return True
+            except znodes.ZnodeError:
+                return True
+    return False
 
 
 async def _acl_resources(port: ZooKeeperPort) -> dict[str, AclResource]:

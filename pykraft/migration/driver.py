@@ -141,6 +141,11 @@ class MigrationDriver:
         return self._term.held_changes
 
     @property
+    def holds_claim(self) -> bool:
+        """Whether an earlier leader with this metadata log has deposed the ZooKeeper-mode controller."""
+        return self._log_guard.holds_claim
+
+    @property
     def is_writing(self) -> bool:
         """Whether the driver is in DUAL_WRITE and a ZooKeeper job is running or pending."""
         return self.state is S.DUAL_WRITE and (self._job is not None or self._term.way.is_behind)

@@ -14,6 +14,7 @@ from pykraft.config.providers import PROVIDERS, placeholders
 from pykraft.config.values import split_list
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS
 from pykraft.controller.secrets import HIDDEN
+from pykraft.migration import protection
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import ZOOKEEPER_SESSION_TIMEOUT
 from pykraft.migration_tools.findings import Finding, blocker, warning
@@ -48,6 +49,8 @@ BROKER_SESSION_TIMEOUT: Final = "broker.session.timeout.ms"
 """The key of KRaft's counterpart to zookeeper.session.timeout.ms, after which a silent broker loses its leaderships."""
 HEARTBEAT_INTERVAL: Final = "broker.heartbeat.interval.ms"
 HEARTBEATS_PER_SESSION_MIN: Final = 3
+PROTECTION_CODES: Final = {protection.AUTHORIZER: Code.AUTHORIZER, protection.SET_ACL: Code.ZOOKEEPER_ACL}
+"""The code of the finding about each protecting setting that a controller lacks."""
 
 _TOKEN_KEYS: Final = ("delegation.token.secret.key", "delegation.token.master.key")
 _SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {

@@ -66,6 +66,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     acls: Mapping[str, ZkAcls] = {}
     security: ZooKeeperSecurity = IN_PLAINTEXT
     consumer_groups: list[str] = []
+    has_protected_znodes: bool = False
 
 
 class SurveyedCluster(msgspec.Struct, kw_only=True):
@@ -82,6 +83,7 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
 
     brokers: dict[int, BrokerRegistration] = {}
     has_acls: bool = False
+    has_protected_znodes: bool = False
     tokens: list[str] = []
     scram_users: list[str] = []
     secrets: list[str] = []
@@ -128,6 +130,7 @@ def check_zookeeper(
             else:
                 unread[path] = node.data
     facts = _facts(values)
+    facts.has_protected_znodes = survey.has_protected_znodes
     facts.deleted_topics = [path.rpartition("/")[2] for path in tree if path.startswith(paths.DELETE_TOPICS + "/")]
     passwords, unchecked = _passwords(controller, facts.secrets)
     # A wrong topic id has a finding of its own.

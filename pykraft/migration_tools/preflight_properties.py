@@ -25,10 +25,16 @@ from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.migration.passwords import SecretForm
 from pykraft.migration.preconditions import contents_without_record
+from pykraft.migration.protection import missing_settings
 from pykraft.migration_tools import start_checks
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.confluent_server import check_confluent_server
-from pykraft.migration_tools.controller_settings import BROKER_SESSION_TIMEOUT, BrokerSettings, check_plugins
+from pykraft.migration_tools.controller_settings import (
+    BROKER_SESSION_TIMEOUT,
+    PROTECTION_CODES,
+    BrokerSettings,
+    check_plugins,
+)
 from pykraft.migration_tools.effective_config import EffectiveConfig, to_carry_over
 from pykraft.migration_tools.findings import Finding, Severity, blocker, warning
 from pykraft.migration_tools.preflight import MIN_ISR, SurveyedCluster, stalled_topics
@@ -91,6 +97,12 @@ def check_properties(
         findings += _check_file(_File(name, configs[name], facts, connect), KafkaConfig.of_other_machine(properties))
     findings += _check_across_files(configs, layers, facts, client)
     findings += check_confluent_server([*configs.items()], has_begun=facts.is_migrated)
+    return _with_harmless_as_warnings(findings, configs, facts)
+
+
+def _with_harmless_as_warnings(
+    findings: Iterable[Finding], configs: Mapping[str, KafkaConfig], facts: SurveyedCluster
+) -> list[Finding]:
     return [
         msgspec.structs.replace(each, severity=Severity.WARNING) if _is_harmless(each, configs, facts) else each
         for each in findings
@@ -430,17 +442,39 @@ def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | No
     return found
 
 
-def _unenforced_acls(brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
-    """Yield a blocker for each controller that has no authorizer to enforce the ACLs in ZooKeeper.
+def _lost_protection(
+    brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig], facts: SurveyedCluster
+) -> Iterator[Finding]:
+    """Yield a finding for each controller that would leave the ACLs unenforced, or new znodes open.
 
-    Yields nothing if brokers' files are given and none has an authorizer, since the ACLs are then leftovers.
+    If brokers' files are given and none has the setting, the ACLs are leftovers. Only pykraft's controller needs the
+    setting then, so the finding is a warning.
     """
-    if brokers and not any(config.is_set("authorizer.class.name") for config in brokers.values()):
-        return
     for name, config in controllers.items():
-        if not config.is_set("authorizer.class.name"):
-            problem = "ZooKeeper holds ACLs and the controller has no authorizer: requests would not be authorized"
-            yield blocker(Code.AUTHORIZER, name, problem, f"use {STANDARD_AUTHORIZER}")
+        for each in missing_settings(config, has_acls=facts.has_acls, has_protected_znodes=facts.has_protected_znodes):
+            if not brokers or any(_turns_on(broker, each.key) for broker in brokers.values()):
+                yield blocker(PROTECTION_CODES[each], name, each.problem, each.remedy)
+            elif not facts.is_migrated:
+                yield warning(
+                    PROTECTION_CODES[each], name, each.problem, f"pykraft's controller waits until you {each.remedy}"
+                )
+
+
+def _turns_on(broker: KafkaConfig, key: str) -> bool:
+    return broker.is_set(key) and broker.known.get(key, "").lower() != "false"
+
+
+def check_absent_controller(files: Mapping[str, Mapping[str, str]], facts: SurveyedCluster) -> list[Finding]:
+    """If `files` has ZooKeeper-mode brokers and no controller, return what a controller without settings would lack."""
+    configs = {name: KafkaConfig.of_other_machine(properties) for name, properties in files.items()}
+    roles, ids = _each(configs, _role), _each(configs, node_id_of)
+    layers = {name: EffectiveConfig(configs[name], ids.get(name), facts.live) for name in roles if not roles[name]}
+    if not layers or any("controller" in role for role in roles.values()):
+        return []
+    absent = {"a controller without a file": KafkaConfig.of({})}
+    findings = [*_lost_protection({name: configs[name] for name in layers}, absent, facts)]
+    findings += (each for each in _carried_over(layers, absent, facts) if each.code is Code.CONTROLLER_SETTING)
+    return _with_harmless_as_warnings(findings, configs, facts)
 
 
 def _check_across_files(
@@ -455,8 +489,7 @@ def _check_across_files(
     yield from _check_node_ids(brokers, controllers, facts)
     min_isrs = _each(brokers, lambda config: config.integer(MIN_ISR, 1))
     yield from stalled_topics(facts, max(min_isrs.values(), default=1))
-    if facts.has_acls:
-        yield from _unenforced_acls(brokers, controllers)
+    yield from _lost_protection(brokers, controllers, facts)
     in_zookeeper_mode = {name: broker for name, broker in layers.items() if not roles[name]}
     yield from _carried_over(in_zookeeper_mode, controllers, facts)
     yield from check_plugins(controllers)

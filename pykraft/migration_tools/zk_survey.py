@@ -27,7 +27,7 @@ from pykraft.zookeeper import kazoo_port, paths, znodes
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.dump import dump_tree
 from pykraft.zookeeper.errors import ZkCode
-from pykraft.zookeeper.ops import get_children_many, get_data, get_data_many
+from pykraft.zookeeper.ops import get_children_many, get_data, get_data_many, protection_of_brokers
 from pykraft.zookeeper.port import DataResult, ReadError, Stat, ZooKeeperPort
 from pykraft.zookeeper.znodes import BrokerRegistration
 
@@ -56,8 +56,8 @@ def zookeeper(
 ) -> AbstractAsyncContextManager[ZooKeeperPort]:
     """Return a context manager that connects to ZooKeeper at `HOST:PORT,…/chroot`. Raises ZooKeeperError.
 
-    A missing chroot is not created. If connecting takes long, `on_slow` is called. By default a warning with the
-    address is logged.
+    A missing chroot is not created, and new znodes are as well protected as /brokers. If connecting takes long,
+    `on_slow` is called. By default a warning with the address is logged.
     """
     on_slow = on_slow or partial(logging.getLogger(__name__).warning, "Waiting for ZooKeeper at %s", connect)
     # Without any handler, Python prints every failed attempt to stderr.
@@ -68,7 +68,7 @@ def zookeeper(
         connection_timeout_ms=ZOOKEEPER_TIMEOUT_MS,
         create_chroot=False,
         security=security,
-        set_acl=security.sets_acl,
+        set_acl=security.sets_acl or None,
     )
     return kazoo_port.open_zookeeper(config, on_slow)
 
@@ -98,6 +98,7 @@ async def survey(
         security=security,
         consumer_groups=[] if isinstance(groups, ReadError) else sorted(groups.children),
         acls=acls,
+        has_protected_znodes=await protection_of_brokers(port) is not None,
     )
 
 

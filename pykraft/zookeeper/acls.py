@@ -48,3 +48,21 @@ def default_acls(path: str, *, set_acl: bool) -> ZkAcls:
     if path.startswith(_SENSITIVE_ROOTS):
         return CREATOR_ALL
     return CREATOR_ALL_WORLD_READ
+
+
+def is_protected(acls: ZkAcls) -> bool:
+    """Whether an access list keeps some clients from changing a znode or its children."""
+    changes = PERM_WRITE | PERM_CREATE | PERM_DELETE
+    return not any(each.scheme == "world" and each.perms & changes == changes for each in acls)
+
+
+def acls_like(model: ZkAcls, path: str) -> ZkAcls:
+    """The access list of a new znode at the full `path` that is as well protected as a znode with the list `model`.
+
+    Unlike CREATOR_ALL, it admits every login that `model` admits, so nodes with different logins can share the znode.
+    """
+    if path == _ALWAYS_OPEN:
+        return WORLD_ALL
+    if path.startswith(_SENSITIVE_ROOTS):
+        return tuple(each for each in model if each.scheme != "world") or CREATOR_ALL
+    return model

@@ -33,6 +33,7 @@ DELETE: Final = 2
 GET_DATA: Final = 4
 SET_DATA: Final = 5
 GET_ACL: Final = 6
+SET_ACL: Final = 7
 GET_CHILDREN: Final = 8
 CHECK: Final = 13
 MULTI: Final = 14
@@ -188,6 +189,11 @@ def decode_children(body: bytes, offset: int) -> ChildrenResult:
 def encode_get_acl(path: str, chroot: Chroot) -> bytes:
     """Encode the body of a getACL request."""
     return _string(chroot.full(path))
+
+
+def encode_set_acl(path: str, acls: ZkAcls, chroot: Chroot) -> bytes:
+    """Encode the body of a setACL request that applies to any version of the access list."""
+    return _string(chroot.full(path)) + _acls(acls) + _int.pack(-1)
 
 
 def decode_acls(body: bytes, offset: int) -> ZkAcls:

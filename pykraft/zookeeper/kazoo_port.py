@@ -24,7 +24,7 @@ from kazoo.protocol.connection import _CONNECTION_DROP, _SESSION_EXPIRED
 from pykraft.common.forks import not_inherited
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperKerberos, ZooKeeperLogin, ZooKeeperSecurity
 from pykraft.zookeeper import jute
-from pykraft.zookeeper.acls import ZkAcls, default_acls
+from pykraft.zookeeper.acls import ZkAcls, acls_like, default_acls
 from pykraft.zookeeper.errors import (
     AuthError,
     ConnectionLossError,
@@ -39,10 +39,11 @@ from pykraft.zookeeper.errors import (
 from pykraft.zookeeper.kazoo_kerberos import use_kerberos
 from pykraft.zookeeper.kazoo_log import OutageLog
 from pykraft.zookeeper.kazoo_requests import ReadBatch, Request, single_read, translated
-from pykraft.zookeeper.ops import ensure_paths
+from pykraft.zookeeper.ops import ensure_paths, protection_of_brokers
 from pykraft.zookeeper.port import (
     JUTE_MAXBUFFER_BYTES,
     MAX_IN_FLIGHT_REQUESTS,
+    Create,
     GetData,
     Op,
     OpResult,
@@ -95,14 +96,14 @@ class ZooKeeperConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     `connect` is `host:port,host:port/chroot`; a missing chroot is created unless `create_chroot` is False.
     `credentials` are (scheme, credential) pairs, such as ("digest", "user:password"). The servers must support the TLS
-    and SASL settings in `security`.
+    and SASL settings in `security`. If `set_acl` is None, new znodes are as well protected as /brokers.
     """
 
     connect: str
     session_timeout_ms: int = 18_000
     connection_timeout_ms: int = 18_000
     max_in_flight_requests: int = MAX_IN_FLIGHT_REQUESTS
-    set_acl: bool = False
+    set_acl: bool | None = False
     request_bytes_max: int = JUTE_MAXBUFFER_BYTES
     credentials: tuple[tuple[str, str], ...] = ()
     create_chroot: bool = True
@@ -155,6 +156,8 @@ class KazooPort:
         self._chroot = jute.Chroot("")
         self._must_create_chroot = bool(root) and config.create_chroot
         self._multi_read = True
+        self._protection: tuple[int, ZkAcls | None] = (-1, None)
+        """The number of the connection on which the access list of /brokers was last read, and the result."""
         self._token = trio.lowlevel.current_trio_token()
         self._in_flight = trio.Semaphore(config.max_in_flight_requests)
         self._outstanding: set[Request[Any]] = set()
@@ -291,10 +294,22 @@ class KazooPort:
         return await self._read_in_batches(reads)
 
     async def multi(self, ops: Sequence[Op]) -> list[OpResult]:
-        return await (await self._send(self._multi_request(ops))).answer()
+        request = self._multi_request(ops, await self._default_acls([ops]))
+        return await (await self._send(request)).answer()
+
+    async def set_acls(self, path: str, acls: ZkAcls) -> None:
+        """Replace the access list of a znode, unless the znode is gone. Raises ZooKeeperError."""
+        request = Request(jute.SET_ACL, jute.encode_set_acl(path, acls, self._chroot), lambda _body, _offset: None)
+        (result,) = await self._read_in_batches([request])
+        if isinstance(result, ReadError) and result.code is not ZkCode.NO_NODE:
+            raise RequestFailedError(result.code, "protecting", path)
 
     async def multi_pipelined(self, multis: Sequence[Sequence[Op]]) -> list[list[OpResult] | ZooKeeperError]:
-        requests = [self._multi_request(ops) for ops in multis]
+        try:
+            acls_of = await self._default_acls(multis)
+        except (ConnectionLossError, NotConnectedError, SessionExpiredError) as error:
+            return [NotConnectedError(f"no transaction was sent: {error}")] * len(multis)
+        requests = [self._multi_request(ops, acls_of) for ops in multis]
         results: list[list[OpResult] | ZooKeeperError] = []
         sent = 0
         unsent: ZooKeeperError | None = None
@@ -314,8 +329,21 @@ class KazooPort:
             results.extend([unsent] * (len(multis) - sent))
         return results
 
-    def _multi_request(self, ops: Sequence[Op]) -> Request[list[OpResult]]:
-        acls_of = partial(default_acls, set_acl=self._config.set_acl)
+    async def _default_acls(self, multis: Sequence[Sequence[Op]]) -> Callable[[str], ZkAcls]:
+        """Return the function that gives each znode which these transactions create its access list."""
+        is_in_chroot = self._chroot.root == self.session.chroot
+        if (
+            self._config.set_acl is None
+            and is_in_chroot
+            and any(isinstance(op, Create) for ops in multis for op in ops)
+        ):
+            if self._protection[0] != (connection := self._connection):
+                self._protection = connection, await protection_of_brokers(self)
+            if (model := self._protection[1]) is not None:
+                return partial(acls_like, model)
+        return partial(default_acls, set_acl=bool(self._config.set_acl))
+
+    def _multi_request(self, ops: Sequence[Op], acls_of: Callable[[str], ZkAcls]) -> Request[list[OpResult]]:
         body = jute.encode_multi(ops, self._chroot, acls_of)
         if len(body) + REQUEST_OVERHEAD_BYTES > self.request_bytes_max:
             raise RequestTooLargeError(len(body), self.request_bytes_max, largest_path(ops))

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from pykraft.zookeeper import paths
-from pykraft.zookeeper.acls import ZkAcls
+from pykraft.zookeeper.acls import CREATOR_ALL, ZkAcls, is_protected
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
 from pykraft.zookeeper.port import (
     ChildrenResult,
@@ -59,6 +59,17 @@ async def get_children(port: ZooKeeperPort, path: str) -> list[str] | None:
     if result.code is ZkCode.NO_NODE:
         return None
     raise RequestFailedError(result.code, "reading the children of", path)
+
+
+async def protection_of_brokers(port: ZooKeeperPort) -> ZkAcls | None:
+    """Return the access list of /brokers, or None if that znode is missing or open to everyone.
+
+    The result is CREATOR_ALL if this client may not even read the list. Raises ZooKeeperError.
+    """
+    (found,) = await port.read_acls([paths.BROKERS])
+    if isinstance(found, ReadError):
+        return None if found.code is ZkCode.NO_NODE else CREATOR_ALL
+    return found if is_protected(found) else None
 
 
 def require_applied(doing: str, ops: Sequence[Op], results: Sequence[OpResult]) -> None:

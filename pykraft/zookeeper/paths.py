@@ -15,6 +15,7 @@ MIGRATION: Final = "/migration"
 CLUSTER_ID: Final = "/cluster/id"
 FEATURE: Final = "/feature"
 
+BROKERS: Final = "/brokers"
 BROKER_IDS: Final = "/brokers/ids"
 BROKER_SEQID: Final = "/brokers/seqid"
 BROKER_TOPICS: Final = "/brokers/topics"

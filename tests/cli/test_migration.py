@@ -335,8 +335,9 @@ def test_l19_status_names_what_blocks_the_metadata_copy(run: Run, zookeeper: Fak
     with migrated(tmp_path / "data") as controller:
         status = ("migration", "status", "--bootstrap-controller", f"{NOWHERE},{controller.address}")
         code, printed = run(*status, "--zookeeper", "zk", "--json")
-        assert code == 1
-        assert stages(printed) == {
+        assert (code, "has no authorizer.class.name" in printed) == (1, True)
+        status += ("--accept", "authorizer:the-active-controller")
+        assert stages(run(*status, "--zookeeper", "zk", "--json")[1]) == {
             "quorum": "done",
             "controllers": "done",
             "brokers": "blocked",

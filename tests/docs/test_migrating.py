@@ -52,6 +52,7 @@ def test_the_documented_notify_and_fetch_commands_are_accepted_in_a_plan() -> No
 
 
 def test_the_settings_of_the_manual_migration_pass_the_preflight_with_any_default_listener() -> None:
-    added, protocols, _ = shown("properties", "migration-manual.md")
+    controller, added, protocols, _ = shown("properties", "migration-manual.md")
     own = "broker.id=0\nzookeeper.connect=zk:2181\nlisteners=PLAINTEXT://b:9092,SSL://b:9094,SASL_SSL://b:9095\n"
-    assert check_properties({"broker.properties": parse_properties(own + added + protocols)}) == []
+    files = {"broker.properties": own + added + protocols, "controller.properties": controller}
+    assert check_properties({name: parse_properties(text) for name, text in files.items()}) == []

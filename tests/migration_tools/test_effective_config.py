@@ -153,8 +153,8 @@ def test_a_redacted_encoder_secret_is_only_a_warning_if_no_config_is_encrypted()
     assert found(cluster) == {f"controller-setting:{SECRET}": "warning"}
 
 
-def test_acls_in_zookeeper_require_no_controller_authorizer_if_no_broker_has_one():
-    assert found(planned({1: broker(1)}), has_acls=True) == {}
+def test_acls_in_zookeeper_are_only_a_warning_if_no_broker_has_an_authorizer():
+    assert [*found(planned({1: broker(1)}), has_acls=True).values()] == ["warning"]
     assert "authorizer" in [
         each.code for each in check_properties({"c": parse(CONTROLLER)}, SurveyedCluster(has_acls=True))
     ]

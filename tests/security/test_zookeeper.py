@@ -52,7 +52,7 @@ def test_a_command_passes_zookeeper_set_acl_to_its_connection(monkeypatch: pytes
     used: list[ZooKeeperConfig] = []
     monkeypatch.setattr(kazoo_port, "open_zookeeper", lambda config, on_slow: used.append(config))
     survey.zookeeper("zk:2181", ZooKeeperSecurity(sets_acl=sets_acl))
-    assert [config.set_acl for config in used] == [sets_acl]
+    assert [config.set_acl for config in used] == [sets_acl or None]
 
 
 def test_there_is_no_login_without_a_jaas_section_or_with_sasl_disabled(login_file: dict[str, str]) -> None:

@@ -128,13 +128,13 @@ async def test_a_request_pinned_to_a_lost_connection_is_not_sent_on_the_new_conn
     await nursery.start(server.serve)
     with trio.fail_after(DEADLINE_S):
         async with open_zookeeper(ZooKeeperConfig(connect=server.address)) as port:
-            sent = await port._send(port._multi_request([Check("/", 0)]))
+            sent = await port._send(port._multi_request([Check("/", 0)], tuple))
             await sent.answer()
             with pytest.raises(ConnectionLossError):
                 await port.multi([Check("/", 0)])
             await port.session.wait_connected()
             with pytest.raises(NotConnectedError, match="was lost, so this transaction was not sent"):
-                await port._send(port._multi_request([Check("/", 0)]), sent.connection)
+                await port._send(port._multi_request([Check("/", 0)], tuple), sent.connection)
             assert server.asked[MULTI] == 2
     nursery.cancel_scope.cancel()
 
@@ -146,7 +146,7 @@ async def test_requests_queued_while_the_connection_is_lost_are_removed() -> Non
     port._client = client
     port._on_kazoo_state(client, "CONNECTED")
     await port.session.wait_connected()
-    request = await port._send(port._multi_request([Check("/", 0)]))
+    request = await port._send(port._multi_request([Check("/", 0)], tuple))
     port._on_kazoo_state(client, "SUSPENDED")
     assert not client._queue
     with pytest.raises(NotConnectedError, match="before sending"):
@@ -378,7 +378,7 @@ async def test_a_single_oversized_read_raises_request_too_large_with_its_path(ka
 
 
 async def test_closing_fails_a_request_in_flight_whatever_kazoo_reports_later(kazoo) -> None:
-    request = await kazoo.port._send(kazoo.port._multi_request([Check("/", 0)]))
+    request = await kazoo.port._send(kazoo.port._multi_request([Check("/", 0)], tuple))
     await kazoo.port._close()
     request.set_exception(kazoo_errors.SessionExpiredError())
     await wait_all_tasks_blocked()

@@ -17,7 +17,7 @@ from pykraft.config.properties import Properties
 from pykraft.migration_tools.controller_certificates import stored_certificates
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
 from pykraft.migration_tools.preflight import SurveyedCluster, check_zookeeper
-from pykraft.migration_tools.preflight_properties import check_properties
+from pykraft.migration_tools.preflight_properties import check_absent_controller, check_properties
 from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.zk_survey import granted_sessions, survey
 
@@ -62,7 +62,8 @@ async def _preflight(options: argparse.Namespace) -> int:
         facts.granted_ms = granted_ms
     facts.certificates = stored_certificates({name: KafkaConfig.of_other_machine(file) for name, file in files.items()})
     accepted = Acceptances(options.accept)
-    findings = accepted.apply(findings + check_properties(files, facts, options.zookeeper)) + accepted.unmatched()
+    findings += check_properties(files, facts, options.zookeeper) + check_absent_controller(files, facts)
+    findings = accepted.apply(findings) + accepted.unmatched()
     counts = Counter(finding.severity for finding in findings)
     blockers, warnings = counts[Severity.BLOCKER], counts[Severity.WARNING]
     if options.json:

@@ -20,6 +20,7 @@ from pykraft.cli.cluster_common import (
     zookeeper_option,
 )
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, client_security, in_trio, json_option, say
+from pykraft.migration_tools.controller_protection import with_protection_checked
 from pykraft.migration_tools.findings import Acceptances, Severity, shortened
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.read_progress import ReportingPort
@@ -160,7 +161,8 @@ async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
         if port is not None and on_watch is not None:
             facts = await with_all_znodes_compared(facts, log, ReportingPort(port, on_watch), acceptances)
         facts = await with_hazards(facts, log, port, acceptances, with_deletions=on_watch is not None, report=say)
-        return facts if port is None else await with_copy_checked(facts, port)
+        facts = facts if port is None else await with_copy_checked(facts, port)
+        return await with_protection_checked(facts, log, port, acceptances)
 
     async with background_tasks() as nursery:
         yield read

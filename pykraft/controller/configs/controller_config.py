@@ -206,6 +206,8 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     properties: KafkaConfig = _NO_PROPERTIES
     like_kafka: bool = False
     """Whether a migration sends and writes what Kafka's controller does, with its known problems."""
+    guards_protection: bool = False
+    """Whether a migration waits while it would leave ACLs unenforced or protected znodes open. Fixtures do not."""
 
     @property
     def differences(self) -> DifferencePolicy:

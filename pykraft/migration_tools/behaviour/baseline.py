@@ -15,7 +15,8 @@ import msgspec
 from pykraft.common.formats import check_format_version
 from pykraft.migration_tools.behaviour.comparison import Difference
 from pykraft.migration_tools.behaviour.observation import Observation
-from pykraft.zookeeper.ops import ensure_paths, get_children, get_data, require_applied, set_data
+from pykraft.zookeeper.acls import ZkAcls
+from pykraft.zookeeper.ops import get_children, get_data, make_path, require_applied, set_data
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, ZooKeeperPort
 from pykraft.zookeeper.znodes import ZnodeError
 
@@ -59,16 +60,17 @@ async def read_baseline(port: ZooKeeperPort) -> Baseline | None:
     raise ZnodeError(ROOT, "lacks one of its children", _REMEDY)
 
 
-async def write_baseline(port: ZooKeeperPort, baseline: Baseline) -> None:
-    """Replace the stored baseline. Raises as `read_baseline` does."""
-    await ensure_paths(port, [ROOT])
+async def write_baseline(port: ZooKeeperPort, baseline: Baseline, acls: ZkAcls | None = None) -> None:
+    """Replace the stored baseline. New znodes get `acls`, if given. Raises as `read_baseline` does."""
+    if await get_data(port, ROOT) is None:
+        await make_path(port, ROOT, None, acls=acls)
     _, version = await _read_head(port)
     former = await get_children(port, ROOT) or []
     data = zlib.compress(msgspec.json.encode(baseline))
     size, prefix = min(PART_BYTES_MAX, port.request_bytes_max // 2), secrets.token_hex(4)
     parts = {f"{prefix}-{start // size}": data[start : start + size] for start in range(0, len(data), size)}
     for name, part in parts.items():
-        ops: list[Op] = [Create(f"{ROOT}/{name}", part)]
+        ops: list[Op] = [Create(f"{ROOT}/{name}", part, acls=acls)]
         require_applied("creating", ops, await port.multi(ops))
     await set_data(port, ROOT, msgspec.json.encode({"format": FORMAT_VERSION, "parts": list(parts)}), version)
     await _delete(port, [f"{ROOT}/{name}" for name in former])

@@ -14,6 +14,7 @@ from typing import Final
 
 import trio
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.wording import some
@@ -24,12 +25,13 @@ from pykraft.errors import PykraftError
 from pykraft.migration_tools.orchestrator import znodes
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
-from pykraft.migration_tools.orchestrator.lock import read_state, update_state
+from pykraft.migration_tools.orchestrator.lock import DeniedError, explaining_denial, read_state, update_state
 from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError, ManagedNode
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
 from pykraft.migration_tools.orchestrator.runner import Outcome, Reporter, Runner, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
 from pykraft.migration_tools.orchestrator.steps import GOALS, Step
+from pykraft.migration_tools.orchestrator.tightening import due_acls, tighten
 from pykraft.migration_tools.orchestrator.znodes import REPORTS, REVISION, AgentReport, SharedState, report_path
 from pykraft.migration_tools.setting_readers import SECRET
 from pykraft.migration_tools.tasks import background_tasks
@@ -69,10 +71,10 @@ class Agent:
         problem = ""
         while True:
             try:
-                with suppress(ZooKeeperError):
+                with suppress(ZooKeeperError), explaining_denial():
                     await self._serve_once(port)
                 problem = ""
-            except OSError as error:
+            except (OSError, DeniedError) as error:
                 if str(error) != problem:
                     self._reporter(f"{self._node} cannot be checked: {error}")
                 problem = str(error)
@@ -95,6 +97,8 @@ class Agent:
             settings, runs, znode = self._node.settings(), await self._node.runs(), await get_data(port, path)
         step_failure = self._step_failure() or UNSET
         report = AgentReport(settings.without_secrets(), runs, self._failure, self._tried_s, REVISION, step_failure)
+        if await due_acls(port) is not None:
+            report = replace(report, may_write_protected=True)
         content = znodes.encode(report)
         if self._has_reported and znode is not None and znode.data == content:
             return
@@ -251,6 +255,7 @@ async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter
         nursery.start_soon(Agent(own, cluster.plan.zookeeper, reporter, lambda: cluster.step_failure).serve, port)
         while True:
             try:
+                await tighten(port, cluster.nodes)
                 await _follow_goal(cluster, executor, port, reporter)
             except ZooKeeperError as error:
                 reporter(str(error))

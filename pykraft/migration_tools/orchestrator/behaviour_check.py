@@ -35,6 +35,7 @@ from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.state import ClusterState
+from pykraft.migration_tools.orchestrator.tightening import acls_of_state
 from pykraft.migration_tools.setting_readers import CONTROL_PLANE_LISTENER
 from pykraft.migration_tools.zk_survey import registered_brokers
 from pykraft.zookeeper import paths, znodes
@@ -137,7 +138,7 @@ class BehaviourCheck:
             )
         if port is not None and can_stop and occasion is not Occasion.DRY_RUN:
             if baseline != self._baseline:
-                await write_baseline(port, baseline)
+                await write_baseline(port, baseline, await acls_of_state(port))
             self._baseline = baseline
         if can_stop:
             findings += review.wrong_id_findings(now)

@@ -21,7 +21,7 @@ from pykraft.image.metadata_version import MetadataVersion
 from pykraft.migration_tools import start_checks
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.confluent_server import check_confluent_server
-from pykraft.migration_tools.controller_settings import BrokerSettings
+from pykraft.migration_tools.controller_settings import PROTECTION_CODES, BrokerSettings
 from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings, to_carry_over
 from pykraft.migration_tools.findings import Finding, Severity, blocker, blockers, warning
 from pykraft.migration_tools.logins import CONTROLLER_MECHANISM, Connection, client_login
@@ -57,6 +57,7 @@ _ABOUT_IDS: Final = (Code.BROKER_ID, Code.GENERATED_BROKER_ID, Code.NODE_ID)
 _RELEASE_OPTION: Final = re.compile(r"""--release-version[ =]+['"\\]*(\d[\w.-]*)""")
 _CLUSTER_ID_OPTION: Final = re.compile(r"""--cluster-id[ =]+['"\\]*([\w-]{22})(?![\w-])""")
 _VOTER_OPTIONS: Final = re.compile(r"--standalone|--initial-controllers|\s-[sI]\b")
+_AWAITED: Final = {setting.problem for setting in PROTECTION_CODES}
 _PYKRAFT_CONTROLLER: Final = re.compile(r"""\bpykraft['"]? +controller\b|\b(?:restart|start|stop) +pykraft""")
 
 
@@ -154,6 +155,8 @@ class ClusterFiles:
         in_kraft = {self._name(node_id): parse(texts[node_id][Mode.KRAFT]) for node_id in self._ids(Kind.BROKER)}
         later = check_properties({**in_kraft, **controllers}, msgspec.structs.replace(facts, is_migrated=True))
         later += [*self._wrong_files(facts), *self._format_command(facts), *self._pykraft_controller(controllers)]
+        if self._has_pykraft_controllers:  # They would wait before the copy, after all brokers have restarted.
+            findings = [_as_blocker(each) if each.problem in _AWAITED else each for each in findings]
         seen = {(finding.code, finding.problem) for finding in findings}
         findings += [finding for finding in later if (finding.code, finding.problem) not in seen]
         # Confluent Server gets one finding for the files of all stages.
@@ -339,6 +342,10 @@ class ClusterFiles:
             yield blocker(
                 Code.NOT_OBEYED, key, problem, "use Kafka's controllers, or remove the setting from all nodes"
             )
+
+
+def _as_blocker(finding: Finding) -> Finding:
+    return msgspec.structs.replace(finding, severity=Severity.BLOCKER)
 
 
 @lru_cache(maxsize=FILES_KEPT_MAX)  # Each poll of a rollback asks for the remaining files of all nodes.

@@ -9,13 +9,16 @@ from __future__ import annotations
 import os
 import secrets
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import Final
 
 import msgspec
 
 from pykraft.common import real_time
+from pykraft.errors import PykraftError
 from pykraft.migration_tools.orchestrator.node_properties import Mode
+from pykraft.migration_tools.orchestrator.tightening import tighten
 from pykraft.migration_tools.orchestrator.znodes import (
     LOCK,
     REPORTS,
@@ -43,6 +46,24 @@ from pykraft.zookeeper.port import (
 UPDATE_ATTEMPTS_MAX: Final = 10
 
 
+class DeniedError(PykraftError):
+    """ZooKeeper does not let this process write the znodes that coordinate a migration. A retry cannot help."""
+
+
+@contextmanager
+def explaining_denial() -> Iterator[None]:
+    """Turn ZooKeeper's refusal of this client within the block into a DeniedError that names the remedy."""
+    try:
+        yield
+    except RequestFailedError as error:
+        if error.code not in (ZkCode.NO_AUTH, ZkCode.INVALID_ACL):
+            raise
+        raise DeniedError(
+            f"{error}. {ROOT} is as well protected as /brokers: put the brokers' ZooKeeper login into the plan's"
+            " zk_tls_config_file"
+        ) from error
+
+
 async def _read_root(port: ZooKeeperPort) -> tuple[SharedState, int]:
     """Read /pykraft-migration, and return (shared state, znode version). A missing znode has UNKNOWN_VERSION."""
     root = await get_data(port, ROOT)
@@ -62,12 +83,15 @@ async def update_state(port: ZooKeeperPort, **changes: str) -> None:
     Raises the same errors as `read_state`.
     """
     await read_state(port)  # Rejects a newer format before anything is created.
-    await ensure_paths(port, [REPORTS])
-    for _attempt in range(UPDATE_ATTEMPTS_MAX):
-        state, version = await _read_root(port)
-        content = encode(msgspec.structs.replace(state, **changes))
-        if failed_index(await port.multi([SetData(ROOT, content, version)])) is None:
-            return
+    with explaining_denial():
+        await ensure_paths(port, [REPORTS])
+        for _attempt in range(UPDATE_ATTEMPTS_MAX):
+            state, version = await _read_root(port)
+            (result,) = await port.multi([SetData(ROOT, encode(msgspec.structs.replace(state, **changes)), version)])
+            if result.code is ZkCode.OK:
+                return
+            if result.code is ZkCode.NO_AUTH:
+                raise RequestFailedError(result.code, "writing", ROOT)
     raise ZooKeeperError(f"another process keeps changing the znode {ROOT}: try again")
 
 
@@ -100,9 +124,12 @@ class MigrationLock:
         if (failed := failed_index(results)) is not None:
             if results[failed].code in (ZkCode.NODE_EXISTS, ZkCode.BAD_VERSION, ZkCode.NO_NODE):
                 return "a process that has just started"
-            require_applied("writing", ops, results)
+            with explaining_denial():
+                require_applied("writing", ops, results)
         stat = results[0].stat
         self._version = 0 if stat is None else stat.version
+        if stat is not None and await get_data(port, REPORTS) is None:  # Agents do this themselves.
+            await tighten(port, agents=())
         return None
 
     async def begin_change(

@@ -91,6 +91,7 @@ class AgentReport(msgspec.Struct, frozen=True):
 
     `failure` is the error of the agent's last restart or stop attempt. `tried_s` identifies that attempt by its
     `SharedState.changed_s`. `step_failure` is set while the agent is the orchestrator and its last step has failed.
+    `may_write_protected` is set while pykraft's znodes are open, if the ACL of /brokers would admit the agent.
     """
 
     settings: NodeProperties
@@ -99,6 +100,7 @@ class AgentReport(msgspec.Struct, frozen=True):
     tried_s: float = 0.0
     revision: int = 0
     step_failure: str | msgspec.UnsetType = msgspec.UNSET
+    may_write_protected: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 def report_path(node_id: int) -> str:

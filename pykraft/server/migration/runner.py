@@ -44,6 +44,7 @@ from pykraft.server.migration.copy_source import CopySource
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
 from pykraft.server.migration.jobs import copy_metadata, reconcile
 from pykraft.server.migration.older_log_znodes import GUARD_PATHS, confirm_leadership, first_read, replace_refusal
+from pykraft.server.migration.protection_guard import UnprotectedError, require_protection
 from pykraft.server.problem_reports import reporting_differences
 from pykraft.server.scheduler import Scheduling, within_epoch
 from pykraft.server.services import MetadataWriter
@@ -105,6 +106,7 @@ class MigrationRunner:
         ungated_port: ZooKeeperPort | None = None,
     ) -> None:
         self.metrics = MigrationMetrics()
+        self._config = config
         self._node_id = config.node_id
         self._batch_records_min = config.zookeeper_metadata_migration_min_batch_size
         self._zookeeper_connect = config.zookeeper_connect
@@ -392,6 +394,8 @@ class MigrationRunner:
         try:
             with within_epoch(self.driver.leadership.kraft_controller_epoch):
                 return await self._job_result(job)
+        except UnprotectedError as error:
+            return events.JobFailed(job.job, events.ZkFailure.REFUSED, str(error))
         except (ZooKeeperError, ZnodeError, UnrepairableError, ReproducedError, ApiError) as error:
             failure = _failure(error)
             is_failed_copy = isinstance(job, effects.CopyMetadata) and failure is events.ZkFailure.ZNODE
@@ -404,7 +408,22 @@ class MigrationRunner:
             log.exception("%s of the migration failed in %s. Will retry.", type(job).__name__, self.driver.state.name)
             return events.JobFailed(job.job, events.ZkFailure.DEFECT, self._advice(events.ZkFailure.DEFECT, error))
 
+    async def _is_before_first_write(self, job: effects.Job) -> bool:
+        """Whether a job would create /migration or lead to the claim, while ZooKeeper's controller still leads."""
+        if isinstance(job, effects.ReadBrokerIds):
+            return not self.driver.holds_claim
+        if not isinstance(job, effects.ReadMigrationState):
+            return False
+        is_before_copy = await self._writer.read(
+            lambda image: (
+                not preconditions.has_metadata(image) or image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
+            )
+        )
+        return is_before_copy and await get_data(self._ungated_port, paths.MIGRATION) is None
+
     async def _job_result(self, job: effects.Job) -> events.Event:
+        if self._config.guards_protection and await self._is_before_first_write(job):
+            await require_protection(self._ungated_port, self._config)
         match job:
             case effects.ReadMigrationState():
                 state, found = await self._zookeeper.read_migration_state_with(GUARD_PATHS, job.initial)

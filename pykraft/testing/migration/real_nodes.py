@@ -178,6 +178,8 @@ class RealNodes(LocalNodes):
         file.setdefault(IBP, self.release)
         path.write_bytes(bytes(file))
         command = [sys.executable, "-m", "pykraft", "controller", str(path), *arguments]
+        if AUTHORIZER not in file:  # A rehearsal does not wait for an authorizer.
+            command += ["--override", f"{AUTHORIZER}="]
         node = PykraftNode(EventProcess(node.name, command, node.folder), node.port, node.folder)
         self._lab.nodes[node.name] = node
         return node
