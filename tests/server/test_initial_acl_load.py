@@ -18,7 +18,7 @@ from tests.security.sasl_listeners import PLAIN, login
 from tests.server.client import envelope
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 
 OPEN_BY_DEFAULT = {"authorizer_class_name": STANDARD_AUTHORIZER, "allow_everyone_if_no_acl_found": True}
 SASL = {
