@@ -123,7 +123,8 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
     option(
         "--authorizer",
         action="store_true",
-        help="enforce ACLs on the resources that have any. Without TLS or SASL, clients and brokers are User:ANONYMOUS",
+        help="deny whatever no ACL allows. Clients may manage the ACLs, as User:ANONYMOUS or, with --security, as"
+        " User:test",
     )
     option(
         "--override",

@@ -44,6 +44,8 @@ from pykraft.image.model import TopicPartition
 from pykraft.journal.journal import Journal
 from pykraft.protocol.api import ApiKey, release_apis
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
+from pykraft.security.settings import ANONYMOUS
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.running_clock import Stalls
@@ -57,11 +59,12 @@ from pykraft.testing.chaos.input_template import input_template
 from pykraft.testing.chaos.options import ChaosOptions, OutputFunction
 from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from pykraft.testing.client_settings import ClientCredentials, client_settings
+from pykraft.testing.cluster_acls import initial_acls
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.cluster_cleaning import apply_retention, compact
 from pykraft.testing.cluster_listeners import ClusterListeners
 from pykraft.testing.cluster_records import LEADERS_TIMEOUT_S
-from pykraft.testing.cluster_security import secured_settings
+from pykraft.testing.cluster_security import USER, secured_settings
 from pykraft.testing.cluster_topics import StartTopic, check_topics, recorded_topics, replace_topics
 from pykraft.testing.controller_choice import draw_controller
 from pykraft.testing.controller_thread import START_TIMEOUT_S
@@ -168,6 +171,12 @@ class Cluster(Quorum):
         )
         if listeners is not None and listeners.is_secured:
             nodes = [(replace(each, plaintext_principal=NODE_PRINCIPAL), config) for each, config in nodes]
+        self._acls_to_create: list[AclCreation] = []
+        if authorizer and not nodes[0][1].allow_everyone_if_no_acl_found:
+            is_open = listeners is None or not listeners.is_secured
+            user = f"User:{USER}" if security is not None else ANONYMOUS if is_open else None
+            are_anonymous = listeners is None or listeners.are_brokers_anonymous
+            self._acls_to_create = initial_acls(user, nodes[0][1].super_users, are_brokers_anonymous=are_anonymous)
 
         def on_any_start(node: Node) -> None:
             if on_start is not None and node.services.config.node_id == first_id:
@@ -517,6 +526,9 @@ class Cluster(Quorum):
                 _check_address("the bootstrap address", self._bootstrap.host, self._bootstrap.port)
         super().start(timeout_s)
         if self._broker_thread is None:
+            if acls := self._acls_to_create:
+                self._acls_to_create = []
+                self._group.set_up("the first ACLs", CreateAclsRequestData(acls))
             shape, self._shape = self._shape, None
             if shape is not None:
                 shape.prepare(self.brokers)
@@ -699,7 +711,7 @@ def cluster(
         advertised_port: The ports that clients get, given as for `port`: those of a proxy, or a container's mapped
             ports.
         racks: The brokers' racks, assigned round-robin.
-        authorizer: Whether ACLs are enforced on the resources that have any.
+        authorizer: Whether clients may do only what an ACL allows. The test's user may manage the ACLs.
         stored_bytes_max: The maximum size of the records that each broker stores.
         seed: Makes random values repeatable.
         from_log: A recorded cluster from which to copy the release, brokers, topics, leaders, ISRs, configs, ACLs and

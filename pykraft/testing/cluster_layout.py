@@ -52,7 +52,7 @@ _TIMING: Final = (
     *(key for key in DEFAULTS if key.endswith(".ms")),
 )
 """The keys of the timeouts, delays and intervals whose defaults in a test cluster differ from Kafka's."""
-AUTHORIZER: Final = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
+AUTHORIZER: Final = {"authorizer.class.name": STANDARD_AUTHORIZER}
 
 _OWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "choose the broker ids instead": ("node.id", "broker.id"),

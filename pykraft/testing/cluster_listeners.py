@@ -59,6 +59,10 @@ class ClusterListeners:
                 PROTOCOL_MAP: ",".join([*mapped, f"{NODE_LISTENER}:PLAINTEXT"]),
                 "inter.broker.listener.name": NODE_LISTENER,
             }
+        self.are_brokers_anonymous = not self.is_secured or (
+            is_named and self.protocols[name] is SecurityProtocol.PLAINTEXT
+        )
+        """Whether the brokers are User:ANONYMOUS to the controllers or to each other."""
         self.scram_users: dict[str, str] = {}
         mechanism = config.get("sasl.mechanism.inter.broker.protocol", "")
         if is_named and self.protocols[name].has_sasl and mechanism.startswith("SCRAM-"):

@@ -46,6 +46,7 @@ def test_the_cluster_prints_its_address_and_warns_of_settings_without_effect():
 def test_clients_see_the_cluster_that_the_options_describe():
     arguments = "--json --broker-ids 5,7 --controllers 3 --racks a,b --topic orders:4:2 --topic plain --authorizer"
     more = "--release 4.0 --advertised-host localhost --override num.partitions=2 --max-stored-bytes 100"
+    more += " --override allow.everyone.if.no.acl.found=true"
     with started(*CLUSTER, *arguments.split(), *more.split()) as running:
         ready = running.ready
         assert [(each["id"], each["rack"]) for each in ready["brokers"]] == [(5, "a"), (7, "b")]

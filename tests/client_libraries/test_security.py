@@ -33,7 +33,7 @@ def clusters():
     def get(security):
         if security not in started:
             options = {"security": security, "authorizer": True, "delegation_token_secret_key": "key", **PATIENT}
-            started[security] = stack.enter_context(cluster(2, **options))
+            started[security] = stack.enter_context(cluster(2, allow_everyone_if_no_acl_found=True, **options))
         return started[security]
 
     with ExitStack() as stack:
@@ -235,3 +235,24 @@ def test_javas_tools_connect_with_the_client_config_file_that_pykraft_cluster_wr
             "1",
         )
         assert consumed.splitlines()[-1] == "v"
+
+
+@integration
+@pytest.mark.parametrize(("security", "user"), [(None, "ANONYMOUS"), ("sasl_plaintext", "test")])
+def test_a_user_may_do_only_what_an_acl_allows(clients, name, security, user):
+    with cluster(2, security=security, authorizer=True, topics={name: 1}, **PATIENT) as c:
+        settings = c.client_settings("librdkafka")
+        assert delivered(clients.confluent_producer(settings), name) == KafkaError.TOPIC_AUTHORIZATION_FAILED
+        kinds = a.ResourceType.TOPIC, a.ResourceType.GROUP, a.ResourceType.TRANSACTIONAL_ID
+        done(
+            clients.confluent_admin(settings).create_acls([acl(kind, name, user, a.AclOperation.ALL) for kind in kinds])
+        )
+        c.create_topic("later")  # This returns once the brokers have the ACLs too.
+        producer = clients.confluent_producer(settings | {"transactional.id": name})
+        producer.init_transactions(WAIT_S)
+        producer.begin_transaction()
+        producer.produce(name, b"v")
+        producer.commit_transaction(WAIT_S)
+        consumer = clients.confluent_consumer(settings)
+        consumer.subscribe([name])
+        assert consumer.poll(WAIT_S).value() == b"v"

@@ -18,7 +18,8 @@ PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_
 
 @pytest.fixture(scope="session")
 def c(kraft_cluster_factory):
-    return kraft_cluster_factory(release="4.1", authorizer=True, default_replication_factor=3, **PATIENT)
+    settings = PATIENT | {"allow_everyone_if_no_acl_found": True, "default_replication_factor": 3}
+    return kraft_cluster_factory(release="4.1", authorizer=True, **settings)
 
 def consumer_of(c, group):
     own = {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False, "heartbeat.interval.ms": 50}

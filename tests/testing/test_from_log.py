@@ -159,11 +159,9 @@ def test_acls_are_enforced_only_with_the_authorizer_and_never_lock_the_brokers_o
         c.broker(14).wait_unfenced(WAIT_S)
         with closing(Clients(c.bootstrap_servers, "g")) as clients:
             admin = clients.confluent_admin()
-            [created] = admin.create_acls(
-                [confluent.AclBinding("topic", "t", "literal", "User:a", "*", "read", "allow")]
-            ).values()
+            [created] = admin.create_topics([confluent.NewTopic("t", 1, 1)]).values()
             error = created.exception(WAIT_S)
-        assert (error and error.args[0].code()) == (KafkaError.CLUSTER_AUTHORIZATION_FAILED if authorizer else None)
+        assert (error and error.args[0].code()) == (KafkaError.TOPIC_AUTHORIZATION_FAILED if authorizer else None)
 
 
 def test_a_cluster_built_from_a_zookeeper_dump_has_the_same_metadata_as_kafkas_migration(tmp_path):

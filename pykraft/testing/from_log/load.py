@@ -44,7 +44,7 @@ BROKER_ACL: Final = Acl(
 def load_shape(ctx: OperationContext, shape: Shape) -> ControllerResult[None]:
     """Return the records that load a recorded cluster's features, topics, configs, quotas and ACLs.
 
-    The target cluster must be empty, with its brokers registered.
+    The target cluster must be empty but for its first ACLs, with its brokers registered.
     """
     wanted = MetadataImage()
     wanted.features = dict(ctx.image.features)
@@ -52,7 +52,8 @@ def load_shape(ctx: OperationContext, shape: Shape) -> ControllerResult[None]:
         wanted.features = {FEATURE_NAME: ctx.image.features[FEATURE_NAME], **shape.features}
     wanted.configs, wanted.client_quotas = shape.configs, shape.image.client_quotas
     # The brokers must have their permission before the first ACL of the cluster would take it away.
-    wanted.acls = ({random_uuid(ctx.rng): BROKER_ACL} if shape.adds_broker_acl else {}) | shape.acls
+    acls = ({random_uuid(ctx.rng): BROKER_ACL} if shape.adds_broker_acl else {}) | shape.acls
+    wanted.acls = {key: acl for key, acl in acls.items() if acl not in ctx.image.acls.values()}
     for topic in shape.image.topics_by_id.values():
         partitions = {number: _adapted(state, wanted) for number, state in topic.partitions.items()}
         wanted.topics_by_id[topic.id] = replace(topic, partitions=partitions)

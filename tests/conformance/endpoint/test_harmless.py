@@ -92,7 +92,8 @@ def command(target, *arguments):
 
 
 def test_complete_and_interrupted_runs_leave_other_users_resources_unchanged():
-    with cluster(3, release="4.4", authorizer=True, group_consumer_assignment_interval_ms=1000) as target:
+    settings = {"allow_everyone_if_no_acl_found": True, "group_consumer_assignment_interval_ms": 1000}
+    with cluster(3, release="4.4", authorizer=True, **settings) as target:
         ask(target, K.CREATE_TOPICS, 7, topics=[{"name": "plain", "num_partitions": 1, "replication_factor": 3}])
         acl = {"resource_type": 2, "resource_name": "secret", "resource_pattern_type": 3, "principal": "User:alice"}
         ask(target, K.CREATE_ACLS, 3, creations=[acl | {"host": "*", "operation": 2, "permission_type": 3}])

@@ -75,10 +75,13 @@ def test_a_run_exits_2_if_a_broker_joins_the_target_cluster(capsys):
     assert "broker 2 has joined the target during the run" in capsys.readouterr().err
 
 
+OPEN = {"authorizer": True, "allow_everyone_if_no_acl_found": True}
+
+
 def test_the_suite_exits_2_if_acls_block_a_selected_group_of_cases(tmp_path, capsys):
     (known := tmp_path / "known.txt").write_text("E-GRP-12345\nE-TOP-12345\n")
     acl = {"resource_type": 3, "resource_name": "*", "resource_pattern_type": 3, "principal": "User:*", "host": "*"}
-    with cluster(1, authorizer=True) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:
+    with cluster(1, **OPEN) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:
         side.exchange(message(K.CREATE_ACLS, creations=[acl | {"operation": 2, "permission_type": 2}]), 3)
         arguments = "--case", "E-TOP", "--case", "E-GRP", "--known-failures", known, "--rewrite-known"
         code, _ = run(tmp_path, target.bootstrap_servers, *SHORT, *arguments)
@@ -98,7 +101,7 @@ def test_an_api_is_reported_as_skipped_if_the_user_excludes_its_only_failing_cas
 def test_the_full_suite_exits_2_unless_the_user_skips_the_cases_that_acls_block(tmp_path, skipped, expected):
     acl = {"resource_type": 3, "resource_name": "*", "resource_pattern_type": 3, "principal": "User:*", "host": "*"}
     skips = [word for each in ("E-REC", *skipped) for word in ("--skip", each)]
-    with cluster(1, authorizer=True) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:
+    with cluster(1, **OPEN) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:
         side.exchange(message(K.CREATE_ACLS, creations=[acl | {"operation": 2, "permission_type": 2}]), 3)
         code, _ = run(tmp_path, target.bootstrap_servers, *SHORT, *skips)
     assert code == expected
