@@ -11,9 +11,11 @@ from msgspec.structs import replace
 from pykraft.cli.common import UsageError
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
+from pykraft.controller.authorizer import NODE_PRINCIPAL
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.server.network.own_connections import OwnConnections
 from pykraft.server.settings import WILDCARD_HOSTS, NodeSettings
 from pykraft.testing.cluster_layout import CONTROLLERS_MAX
 from pykraft.testing.quorum_handle import QUICK, free_ports
@@ -42,6 +44,7 @@ def quorum_of(
     if cluster_id is None and not config.zookeeper_metadata_migration_enable:
         stored = (meta.cluster_id for node_id in ports if (meta := read_meta_properties(directory / str(node_id))))
         cluster_id = next(stored, None) or uuid_to_text(random_uuid(random.Random()))
+    own_connections = OwnConnections(NODE_PRINCIPAL)
     return [
         (
             replace(
@@ -50,12 +53,14 @@ def quorum_of(
                 port=port,
                 advertised=None,
                 cluster_id=cluster_id,
+                own_connections=own_connections,
                 metrics=settings.metrics if node_id == config.node_id else None,
             ),
             replace(
                 ControllerConfig.from_properties(
                     shared | {"node.id": str(node_id), "broker.id": str(node_id)}, options.release
                 ),
+                super_users=(*config.super_users, NODE_PRINCIPAL),
                 like_kafka=config.like_kafka,
                 guards_protection=config.guards_protection,
             ),

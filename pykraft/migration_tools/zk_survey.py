@@ -56,8 +56,8 @@ def zookeeper(
 ) -> AbstractAsyncContextManager[ZooKeeperPort]:
     """Return a context manager that connects to ZooKeeper at `HOST:PORT,…/chroot`. Raises ZooKeeperError.
 
-    A missing chroot is not created, and new znodes are as well protected as /brokers. If connecting takes long,
-    `on_slow` is called. By default a warning with the address is logged.
+    A missing chroot is not created. Without zookeeper.set.acl, new znodes are as well protected as /brokers. If
+    connecting takes long, `on_slow` is called. By default a warning with the address is logged.
     """
     on_slow = on_slow or partial(logging.getLogger(__name__).warning, "Waiting for ZooKeeper at %s", connect)
     # Without any handler, Python prints every failed attempt to stderr.
@@ -68,7 +68,7 @@ def zookeeper(
         connection_timeout_ms=ZOOKEEPER_TIMEOUT_MS,
         create_chroot=False,
         security=security,
-        set_acl=security.sets_acl or None,
+        set_acl=security.sets_acl,
     )
     return kazoo_port.open_zookeeper(config, on_slow)
 

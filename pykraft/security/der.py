@@ -14,3 +14,12 @@ def split_der(data: bytes) -> tuple[bytes, bytes]:
     if start + size > len(data):
         raise ValueError("a DER value is cut off")
     return data[start : start + size], data[start + size :]
+
+
+def der_values(data: bytes) -> list[tuple[int, bytes]]:
+    """Return the tag and the content of each of several consecutive values. Raises ValueError."""
+    values = []
+    while data:
+        tag, (content, data) = data[0], split_der(data)
+        values.append((tag, content))
+    return values

@@ -172,6 +172,8 @@ def _pem_key(settings: SecuritySettings) -> OwnKey:
     if keys[0].is_encrypted != settings.is_set(_KEY_PASSWORD):
         state, advice = ("encrypted", "set") if keys[0].is_encrypted else ("not encrypted", "remove")
         raise SecurityError(f"the key in {source} is {state}: {advice} {settings.key(_KEY_PASSWORD)}")
+    if keys[0].label not in ("PRIVATE KEY", "ENCRYPTED PRIVATE KEY"):
+        log.warning("Kafka could not read the key in %s: convert it to PKCS#8 with `openssl pkcs8 -topk8`", source)
     return OwnKey(keys[0], [block.der for block in chain])
 
 

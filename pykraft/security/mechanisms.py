@@ -61,10 +61,17 @@ class ListenerMechanisms:
                     f" {listener_prefix(settings.listener)}{_ENABLED}"
                 )
             mechanism_settings = settings.of_mechanism(name)
-            refuse_unsupported(mechanism_settings, Scope.SASL)
-            self.enabled[name] = Mechanism(
-                self._servers(mechanism_settings), mechanism_settings.integer("connections.max.reauth.ms", 0)
-            )
+            try:
+                refuse_unsupported(mechanism_settings, Scope.SASL)
+                servers = self._servers(mechanism_settings)
+            except SecurityError as error:
+                own_key = listener_prefix(settings.listener) + _ENABLED
+                if settings.key(_ENABLED) == own_key or own_key in str(error):
+                    raise
+                raise SecurityError(
+                    f"{error}. If only other listeners need {name}, name the mechanisms of this one in {own_key}"
+                ) from error
+            self.enabled[name] = Mechanism(servers, mechanism_settings.integer("connections.max.reauth.ms", 0))
 
     def _servers(self, settings: SecuritySettings) -> Callable[[], SaslServer]:
         if settings.mechanism == "OAUTHBEARER":

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from pykraft.errors import require_extra
+from pykraft.security.certificate_names import certificate_names
 from pykraft.security.key_stores import load_own_certificate, load_trusted_certificates
 from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
 from pykraft.security.support import Scope, refuse_unsupported
@@ -69,29 +70,19 @@ def server_context(settings: SecuritySettings, protocol: SecurityProtocol) -> Se
 
 
 def check_rotation(settings: SecuritySettings, old: ServerContext, new: ServerContext) -> None:
-    """Raise SecurityError if new certificates change their DN or drop a SAN although the settings forbid that.
+    """Raise SecurityError if new certificates change their DN or drop a SAN, unless the settings allow that.
 
-    Unlike in Kafka, `ssl.allow.dn.changes` and `ssl.allow.san.changes` default to true. Source:
-    SslFactory.CertificateEntries.ensureCompatible.
+    Source: SslFactory.CertificateEntries.ensureCompatible.
     """
+    before, after = ([*map(certificate_names, each.certificates)] for each in (old, new))
     dn, san = "ssl.allow.dn.changes", "ssl.allow.san.changes"
-    protected = [name for name in (dn, san) if not settings.boolean(name, default=True)]
-    if not protected:
-        return
-    require_extra("cryptography", "tls", settings.shown(protected[0]))
-    from cryptography import x509
-
-    def names(certificates: list[bytes]) -> tuple[set[x509.Name], set[x509.GeneralName]]:
-        parsed = [x509.load_der_x509_certificate(each) for each in certificates]
-        values = [extension.value for each in parsed for extension in each.extensions]
-        alternatives = {name for value in values if isinstance(value, x509.SubjectAlternativeName) for name in value}
-        return {each.subject for each in parsed}, alternatives
-
-    (old_subjects, old_names), (new_subjects, new_names) = names(old.certificates), names(new.certificates)
-    if dn in protected and old_subjects != new_subjects:
-        raise SecurityError(f"the new certificate has another distinguished name, and {settings.shown(dn)}")
-    if san in protected and not old_names <= new_names:
-        raise SecurityError(f"the new certificate lacks a subject alternative name, and {settings.shown(san)}")
+    if not settings.boolean(dn) and {each.subject for each in before} != {each.subject for each in after}:
+        raise SecurityError(f"the new certificate has another distinguished name, which needs {settings.key(dn)}=true")
+    kept = {name for each in after for name in each.alternatives}
+    if not settings.boolean(san) and not all(each.alternatives <= kept for each in before):
+        raise SecurityError(
+            f"the new certificate lacks a subject alternative name, which needs {settings.key(san)}=true"
+        )
 
 
 def _context(side: int, settings: SecuritySettings) -> ssl.SSLContext:

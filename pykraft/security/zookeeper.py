@@ -76,13 +76,13 @@ class ZooKeeperSecurity(NamedTuple):
     """The TLS context and SASL login for connections to ZooKeeper.
 
     `has_certificate` says whether the client presents a certificate. With `sets_acl`, only the client may change the
-    znodes that it creates.
+    znodes that it creates; None stands for no zookeeper.set.acl.
     """
 
     tls: ssl.SSLContext | None = None
     has_certificate: bool = False
     login: ZooKeeperLogin | ZooKeeperKerberos | None = None
-    sets_acl: bool = False
+    sets_acl: bool | None = None
 
     @classmethod
     def of(cls, properties: Mapping[str, str]) -> ZooKeeperSecurity:
@@ -92,7 +92,7 @@ class ZooKeeperSecurity(NamedTuple):
         """
         settings = SecuritySettings(KafkaConfig.of(properties), prefix=PREFIX)
         tls, has_certificate = _context(settings), settings.is_set("ssl.keystore.location")
-        login, sets_acl = _login(settings), settings.boolean("set.acl")
+        login, sets_acl = _login(settings), settings.boolean("set.acl") if settings.is_set("set.acl") else None
         security = cls(tls, tls is not None and has_certificate, login, sets_acl)
         if sets_acl and not security.has_certificate and security.login is None:
             raise SecurityError(

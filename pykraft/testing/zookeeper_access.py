@@ -49,7 +49,7 @@ def copy_tree(
 
     async def create() -> None:
         async with open_zookeeper(
-            ZooKeeperConfig(connect=connect, security=security, set_acl=security.sets_acl)
+            ZooKeeperConfig(connect=connect, security=security, set_acl=bool(security.sets_acl))
         ) as port:
             await load_tree(port, tree)
 

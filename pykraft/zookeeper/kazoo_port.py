@@ -297,6 +297,11 @@ class KazooPort:
         request = self._multi_request(ops, await self._default_acls([ops]))
         return await (await self._send(request)).answer()
 
+    @property
+    def protects_znodes(self) -> bool:
+        """Whether this client protects its znodes in a secured ZooKeeper."""
+        return self._config.set_acl is not False
+
     async def set_acls(self, path: str, acls: ZkAcls) -> None:
         """Replace the access list of a znode, unless the znode is gone. Raises ZooKeeperError."""
         request = Request(jute.SET_ACL, jute.encode_set_acl(path, acls, self._chroot), lambda _body, _offset: None)

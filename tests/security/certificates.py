@@ -8,7 +8,14 @@ from pathlib import Path
 
 import trustme
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
-from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, load_pem_private_key, pkcs12
+from cryptography.hazmat.primitives.serialization import (
+    BestAvailableEncryption,
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+    pkcs12,
+)
 from cryptography.x509 import load_pem_x509_certificate
 
 HOST = "127.0.0.1"
@@ -34,7 +41,10 @@ def client_certificate(name: str, *, expired: bool = False) -> trustme.LeafCert:
 def key_file(folder: Path, *names: str) -> Path:
     """Write a PEM file for ssl.keystore.location with a new key and a certificate for `names`, and return its path."""
     path = folder / f"{'-'.join(names) or 'server'}.pem"
-    authority().issue_cert(*(names or (HOST, "localhost"))).private_key_and_cert_chain_pem.write_to_path(path)
+    issued = authority().issue_cert(*(names or (HOST, "localhost")))
+    key = load_pem_private_key(issued.private_key_pem.bytes(), None)
+    pkcs8 = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    path.write_bytes(b"".join([pkcs8, *(each.bytes() for each in issued.cert_chain_pems)]))
     return path
 
 

@@ -158,5 +158,7 @@ def test_an_https_jwks_endpoint_is_verified_with_the_truststore_in_sasl_jaas_con
     with https_provider("elsewhere.example") as url, pytest.raises(SecurityError, match="CERTIFICATE_VERIFY_FAILED"):
         principal(url, f'{trusting} ssl.endpoint.identification.algorithm=""')
     for wrong in ("", "keys.json", f"https://ann:tulip@{HOST}/"):
-        with pytest.raises(SecurityError, match=f"needs {OWN}{URL}: an https, http or file URL without a user name$"):
+        with pytest.raises(
+            SecurityError, match=f"needs {OWN}{URL}: an https, http or file URL without a user name\\. "
+        ):
             principal(wrong, "")

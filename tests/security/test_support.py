@@ -144,3 +144,11 @@ def test_connections_max_reauth_ms_can_be_set_per_sasl_mechanism():
     }
     enabled = ListenerMechanisms(SecuritySettings(KafkaConfig.of(settings), "CONTROLLER"), None).enabled
     assert [each.session_ms_max for each in enabled.values()] == [2, 3]
+
+
+@pytest.mark.parametrize("prefix", ["", "listener.name.controller."])
+def test_a_refused_mechanism_that_all_listeners_share_names_the_listeners_own_setting(prefix):
+    config = KafkaConfig.of({f"{prefix}sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER"})
+    with pytest.raises(SecurityError, match="OAUTHBEARER") as refused:
+        ListenerMechanisms(SecuritySettings(config, "CONTROLLER"), None)
+    assert ("listener.name.controller.sasl.enabled.mechanisms" in str(refused.value)) is (not prefix)

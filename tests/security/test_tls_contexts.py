@@ -8,9 +8,11 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.security import jks, key_stores
+from pykraft.security.certificate_names import certificate_names
 from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
 from pykraft.security.tls_contexts import check_rotation, client_context, server_context
 from pykraft.security.zookeeper import ZooKeeperSecurity
@@ -175,19 +177,43 @@ def test_a_sasl_listener_requires_certificates_only_with_a_listener_prefixed_cli
     assert server_context(own, SecurityProtocol.SASL_SSL).context.verify_mode == ssl.CERT_REQUIRED
 
 
-def test_a_new_certificate_must_keep_its_dn_and_sans_if_changes_are_disallowed(tmp_path):
+def test_a_new_certificate_must_keep_its_dn_and_sans_unless_changes_are_allowed(tmp_path):
     def context(*names):
         settings = {"ssl.keystore.type": "PEM", "ssl.keystore.location": key_file(tmp_path, *names)}
         return server_context(view(settings), SecurityProtocol.SSL)
 
     fewer, more = context("a.example"), context("a.example", "b.example")  # trustme gives each another subject
-    check_rotation(view({}), more, fewer)
-    check_rotation(view({"ssl.allow.san.changes": "false"}), fewer, more)
-    check_rotation(view({"ssl.allow.dn.changes": "false"}), more, more)
-    with pytest.raises(SecurityError, match="lacks a subject alternative name"):
-        check_rotation(view({"ssl.allow.san.changes": "false"}), more, fewer)
-    with pytest.raises(SecurityError, match="another distinguished name"):
-        check_rotation(view({"ssl.allow.dn.changes": "false"}), fewer, more)
+    dn, san = {"ssl.allow.dn.changes": "true"}, {"ssl.allow.san.changes": "true"}
+    check_rotation(view({}), more, more)
+    check_rotation(view(dn), fewer, more)
+    check_rotation(view(dn | san), more, fewer)
+    with pytest.raises(SecurityError, match=r"ssl\.allow\.san\.changes=true"):
+        check_rotation(view(dn), more, fewer)
+    with pytest.raises(SecurityError, match=r"ssl\.allow\.dn\.changes=true"):
+        check_rotation(view({}), fewer, more)
+
+
+def test_a_renewed_certificate_has_the_same_names():
+    def names(*hosts, common_name="broker"):
+        issued = authority().issue_cert(*hosts, common_name=common_name, organization_unit_name="kafka")
+        return certificate_names(ssl.PEM_cert_to_DER_cert(issued.cert_chain_pems[0].bytes().decode()))
+
+    first = names("a.example", "10.0.0.1")
+    assert first == names("10.0.0.1", "a.example", common_name="BROKER")
+    assert {name for _, name in first.alternatives} == {b"a.example", bytes((10, 0, 0, 1))}
+    assert first.subject != names("a.example", common_name="other").subject
+
+
+@pytest.mark.parametrize("form", [PrivateFormat.PKCS8, PrivateFormat.TraditionalOpenSSL])
+def test_a_pem_key_that_kafka_cannot_read_gets_a_warning(caplog, form):
+    issued = authority().issue_cert("a.example")
+    key = load_pem_private_key(issued.private_key_pem.bytes(), None).private_bytes(Encoding.PEM, form, NoEncryption())
+    store = {
+        "ssl.keystore.key": key.decode(),
+        "ssl.keystore.certificate.chain": issued.cert_chain_pems[0].bytes().decode(),
+    }
+    server_context(view({"ssl.keystore.type": "PEM", **store}), SecurityProtocol.SSL)
+    assert ("PKCS#8" in caplog.text) is (form is not PrivateFormat.PKCS8)
 
 
 def test_a_client_rejects_a_tls13_cipher_suite_that_is_not_in_its_ssl_cipher_suites():

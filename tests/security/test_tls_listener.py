@@ -180,12 +180,15 @@ async def alter(client: Client, name: str, value: str) -> None:
     assert response.responses[0].error_code == ErrorCode.NONE
 
 
+OTHER_NAMES = {"ssl_allow_dn_changes": True, "ssl_allow_san_changes": True}
+
+
 async def test_a_running_controller_reloads_its_certificate(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture, mock_clock: trio.testing.MockClock
 ) -> None:
     """The key store is rewritten, then damaged, then replaced by a dynamic config. Open connections stay open."""
     path = key_file(tmp_path)
-    node = await serve_controller(nursery, **tls(tmp_path, ssl_keystore_location=path))
+    node = await serve_controller(nursery, **tls(tmp_path, ssl_keystore_location=path), **OTHER_NAMES)
 
     async def changed(text: str) -> bytes:
         await reported(caplog, text)
@@ -246,7 +249,7 @@ async def test_a_dynamically_configured_key_store_is_still_used_after_a_restart(
 ) -> None:
     caplog.set_level("INFO")
     certificates: list[bytes] = []
-    settings = tls(tmp_path, data_directory=tmp_path / "data")
+    settings = tls(tmp_path, data_directory=tmp_path / "data", **OTHER_NAMES)
     for _ in range(2):
         async with trio.open_nursery() as nursery:
             node = await serve_controller(nursery, **settings)

@@ -46,13 +46,13 @@ def test_the_digest_login_is_read_from_the_client_section_of_the_jaas_file(login
     assert SECRET not in repr(login)
 
 
-@pytest.mark.parametrize("sets_acl", [True, False])
+@pytest.mark.parametrize("sets_acl", [True, False, None])
 def test_a_command_passes_zookeeper_set_acl_to_its_connection(monkeypatch: pytest.MonkeyPatch, sets_acl: bool) -> None:
     """The znodes that commands create need ACLs, because their content can make migration agents restart nodes."""
     used: list[ZooKeeperConfig] = []
     monkeypatch.setattr(kazoo_port, "open_zookeeper", lambda config, on_slow: used.append(config))
     survey.zookeeper("zk:2181", ZooKeeperSecurity(sets_acl=sets_acl))
-    assert [config.set_acl for config in used] == [sets_acl or None]
+    assert [config.set_acl for config in used] == [sets_acl]
 
 
 def test_there_is_no_login_without_a_jaas_section_or_with_sasl_disabled(login_file: dict[str, str]) -> None:

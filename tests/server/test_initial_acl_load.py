@@ -1,5 +1,7 @@
 """Whom a controller with an authorizer serves before a leader has given it the ACLs."""
 
+import json
+
 import pytest
 import trio
 
@@ -16,6 +18,7 @@ from pykraft.testing.controller_handle import thread_of
 from pykraft.testing.quorum_handle import Quorum, quorum_nodes
 from tests.security.sasl_listeners import PLAIN, login
 from tests.server.client import envelope
+from tests.support.command import started
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
@@ -92,3 +95,9 @@ def test_voters_that_are_no_super_users_elect_nobody_and_say_why(caplog, tmp_pat
     lines = [each.getMessage() for each in caplog.records if each.levelname == "WARNING"]
     assert 1 <= sum("'User:voter' is not in super.users" in each for each in lines) <= 2
     assert all("super.users" in each for each in lines if "No leader for" in each)
+
+
+def test_the_plaintext_voters_of_one_process_elect_a_leader(tmp_path):
+    options = "--data", tmp_path, "--listen", "127.0.0.1:0", "--controllers", 3
+    with started("controller", *options, "--override", f"authorizer.class.name={STANDARD_AUTHORIZER}") as running:
+        until(lambda: json.loads(running.line())["event"] == "ready", "the quorum is ready", deadline_s=60)

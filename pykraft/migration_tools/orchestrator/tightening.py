@@ -33,7 +33,7 @@ async def due_acls(port: ZooKeeperPort) -> ZkAcls | None:
 
     Raises ZooKeeperError.
     """
-    if not isinstance(port, KazooPort):  # A simulated ZooKeeper has no other clients.
+    if not isinstance(port, KazooPort) or not port.protects_znodes:  # A simulated ZooKeeper has no other clients.
         return None
     present = await acls_of_state(port)
     if present is None or is_protected(present) or not (wanted := await protection_of_brokers(port)):

@@ -98,6 +98,11 @@ def test_command_line_options_override_variables_which_override_the_properties_f
     assert (settings.host, settings.port) == ("0.0.0.0", 9093)
 
 
+def test_the_variables_for_bitnamis_formatting_get_a_warning(start, caplog):
+    start(BITNAMI | {"KAFKA_KRAFT_VERSION": "1", "KAFKA_SKIP_KRAFT_STORAGE_INIT": "true"})
+    assert "KAFKA_KRAFT_VERSION, KAFKA_SKIP_KRAFT_STORAGE_INIT" in caplog.text
+
+
 def test_a_mounted_bitnami_server_properties_makes_kafka_cfg_variables_have_no_effect(start, tmp_path, caplog):
     store = mount(tmp_path / "bitnami/kafka/config/certs/a.jks", "")
     text = "node.id=2\nssl.keystore.location=/opt/bitnami/kafka/config/certs/a.jks\n"
