@@ -42,6 +42,7 @@ class Code(StrEnum):
     TOPIC_ID_BROKEN = "topic-id-broken"
     TOPIC_ID_TWICE = "topic-id-twice"
     TOPIC_WITHOUT_ID = "topic-without-id"
+    UNREADABLE_CONFIG = "unreadable-config"
     ZNODE_LEFT_BEHIND = "znode-left-behind"
     ZOOKEEPER_ACL = "zookeeper-acl"
     ZOOKEEPER_NO_AUTH = "zookeeper-no-auth"

@@ -26,6 +26,7 @@ from pykraft.migration_tools.broker_rights import is_cluster_resource
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import LiveSettings
 from pykraft.migration_tools.findings import Finding, blocker, warning
+from pykraft.migration_tools.preflight_broker_start import broker_start_failures
 from pykraft.migration_tools.preflight_copy import Fate, copy_failures, fate, left_behind
 from pykraft.migration_tools.preflight_kafka_reader import kafka_failures
 from pykraft.migration_tools.preflight_znode_acls import check_znode_acls
@@ -141,6 +142,7 @@ def check_zookeeper(
         *_access(survey),
         *_znode_errors(Code.BROKEN_ZNODE, broken),
         *_znode_errors(Code.COPY_FAILS, failures),
+        *broker_start_failures(tree, facts.brokers, {error.path for error in (*broken, *failures)}),
         *unchecked,
         *_readable_secrets(facts.secrets),
         *_cluster(tree, values),
@@ -425,12 +427,20 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
 
 
 def _reassignments(values: Mapping[str, object], moving: list[str]) -> Iterator[Finding]:
-    if moving or paths.REASSIGN_PARTITIONS in values:
+    if moving:
         yield blocker(
             Code.REASSIGNMENT,
-            moving or paths.REASSIGN_PARTITIONS,
+            moving,
             "is being reassigned",
             "wait until `kafka-reassign-partitions --list` is empty, or cancel the reassignments",
+        )
+    elif (path := paths.REASSIGN_PARTITIONS) in values:
+        yield blocker(
+            Code.REASSIGNMENT,
+            path,
+            "holds a plan that no controller is running. The migration's restarts would begin that reassignment",
+            f"if the znode is still there after a minute, save it with `zookeeper-shell CONNECT get {path}`, and delete"
+            f" it with `zookeeper-shell CONNECT delete {path}`",
         )
 
 

@@ -177,7 +177,7 @@ def test_each_subcommands_help_has_an_example(command: str, action: str, capsys:
 def test_preflight_prints_blockers_and_warnings(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     load(zookeeper, tree("before"))
     code, printed = run("migration", "preflight", "--zookeeper", "zk")
-    assert (code, printed.splitlines()[-1]) == (0, "0 blockers, 1 warnings in zk and 0 properties files")
+    assert (code, printed.splitlines()[-1]) == (0, "0 blockers, 1 warning in zk")
     assert printed.startswith("WARNING no-spare-replica: doomed has a partition with one replica")
     broker = tmp_path / "broker.properties"
     broker.write_text("broker.id=0\nzookeeper.connect=zk\n")

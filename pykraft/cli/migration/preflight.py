@@ -12,6 +12,7 @@ import msgspec
 
 from pykraft.cli.cluster_common import accept_option, zookeeper, zookeeper_option, zookeeper_security
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option, say
+from pykraft.common.wording import counted, listed
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.migration_tools.controller_certificates import stored_certificates
@@ -73,8 +74,8 @@ async def _preflight(options: argparse.Namespace) -> int:
             print(finding)
         if not files:
             print("Without --properties, the brokers' settings are not checked, and min.insync.replicas counts as 1.")
-        checked = f"{options.zookeeper or 'no ZooKeeper'} and {len(files)} properties files"
-        print(f"{blockers} blockers, {warnings} warnings in {checked}")
+        checked = filter(None, [options.zookeeper, files and counted(len(files), "properties file")])
+        print(f"{counted(blockers, 'blocker')}, {counted(warnings, 'warning')} in {listed(checked)}")
     return CHECK_FAILED if blockers else DONE
 
 
