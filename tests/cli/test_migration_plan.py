@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import shutil
 import socket
 from contextlib import asynccontextmanager, closing, suppress
+from pathlib import Path
 
 import pytest
 
@@ -117,11 +119,30 @@ def test_controller_properties_are_derived_from_the_brokers_properties(zookeeper
     assert "user_shop" not in written[4].read_text()
 
 
+def with_local_commands(text):
+    """Return a plan whose commands reach no other host. The file `on-node-ID` stands for the one on a broker."""
+    text = re.sub(r"(?m)^(restart|stop|check) = .*", r'\1 = "test {id} -lt 3000"', text)
+    text = re.sub(r"(?m)^fetch = .*", 'fetch = "cat on-node-{id} > {properties}"', text)
+    for copy in Path("nodes").glob("broker-?.properties"):
+        shutil.copy(copy, f"on-node-{copy.stem[-1]}")
+    return re.sub(r"\b(ssh|scp) ", "false ", text)
+
+
+def test_a_generated_plan_keeps_what_was_edited_on_a_node_since(zookeeper, tmp_path, capfd):
+    assert plan(*FILES) == 0
+    path = tmp_path / "PLAN.toml"
+    path.write_text(with_local_commands(path.read_text()))
+    with (tmp_path / "on-node-1").open("a") as file:
+        file.write("ssl.key.password=rotated\n")
+    assert main(["migration", "run", "PLAN.toml", "--until", "finalized", "--dry-run"]) == 0
+    assert "ssl.key.password=rotated" in (tmp_path / "nodes/broker-1.properties").read_text()
+    assert "rotated" not in "".join(capfd.readouterr())
+
+
 def test_a_generated_plan_passes_the_dry_run_once_its_shell_commands_are_filled_in(zookeeper, tmp_path, capfd):
     assert plan(*FILES) == 0
     path = tmp_path / "PLAN.toml"
-    text = re.sub(r"(?m)^(restart|stop|check) = .*", r'\1 = "test {id} -lt 3000"', path.read_text())
-    path.write_text(text)
+    path.write_text(with_local_commands(path.read_text()))
     code = main(["migration", "run", "PLAN.toml", "--until", "finalized", "--dry-run"])
     printed = capfd.readouterr().out
     assert (code, "BLOCKER" in printed) == (0, False), printed
@@ -213,10 +234,10 @@ def dry_run_after(tmp_path, capfd, *, format_command=None, controller_line="", t
     replace_in_files(tmp_path, "zookeeper.set.acl", "log.dirs=/data/kafka\nzookeeper.set.acl", "a")
     assert plan(*FILES) == 0
     path = tmp_path / "PLAN.toml"
-    text = re.sub(r"(?m)^(restart|stop|check) = .*", r'\1 = "test {id} -lt 3000"', path.read_text())
+    text = path.read_text()
     if format_command is not None:
         text = re.sub(r"(?m)^format = .*", f'format = "{format_command}"', text)
-    path.write_text(top + text)
+    path.write_text(top + with_local_commands(text))
     with (tmp_path / "nodes/controller-3000.properties").open("a") as file:
         file.write(controller_line)
     capfd.readouterr()
@@ -258,7 +279,7 @@ def test_a_dry_run_reports_resources_that_a_controller_would_share_with_a_broker
 def test_a_dry_run_shows_each_command_and_marks_the_irreversible_ones(zookeeper, tmp_path, capfd, format_command):
     _, result = dry_run_after(tmp_path, capfd, format_command=format_command)
     commands = [(change["stage"], each) for change in result["changes"] for each in change["commands"]]
-    assert [each["name"] for _, each in commands] == ["format", *["restart", "check"] * 6]
+    assert [each["name"] for _, each in commands] == ["format", "restart", "check", *["fetch", "restart", "check"] * 5]
     assert commands[1][1]["text"] == "test 3000 -lt 3000"
     marked = [(stage, each["name"]) for stage, each in commands if each["irreversible"]]
     assert marked == [*[("quorum", "format")] * bool(format_command), ("finalized", "restart")]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from pykraft.cli.main import parse
 from pykraft.migration_tools.findings import Severity
 from pykraft.migration_tools.orchestrator.first_plan import first_plan
@@ -31,9 +33,9 @@ def test_the_plan_fragments_in_the_migration_guide_can_be_parsed() -> None:
     accept = shown("toml", "reference/migration-checks.md")[0]
     for text in brokers:
         nodes = parse_plan(written.replace(own, text)).brokers
-        assert "{id}" not in nodes.command(nodes.restart + nodes.check, 1)
+        assert "{id}" not in nodes.command(nodes.restart + nodes.check + nodes.fetch, 1)
     assert len(parse_plan(accept + written).accept) == 2
-    assert parse_plan(agents + written).agents
+    assert parse_plan(agents + re.sub(r"(?m)^fetch = .*", "", written)).agents
 
 
 def test_the_documented_controller_settings_have_no_migration_blockers() -> None:
@@ -48,7 +50,7 @@ def test_the_documented_notify_and_fetch_commands_are_accepted_in_a_plan() -> No
     written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
     *notifies, fetch = shown("toml", "reference/migration-plan.md")
     assert [bool(parse_plan(notify + written).notify) for notify in notifies] == [True, True]
-    assert parse_plan(written.replace("[brokers.hosts]", f"{fetch}[brokers.hosts]")).brokers.fetch
+    assert fetch in written
 
 
 def test_the_settings_of_the_manual_migration_pass_the_preflight_with_any_default_listener() -> None:

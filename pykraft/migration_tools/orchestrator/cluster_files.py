@@ -122,7 +122,7 @@ class ClusterFiles:
         if mode is Mode.ZOOKEEPER and finding.code is Code.CONTROLLER_LISTENER_NAMES:
             return backup + host
         names = [path + DUE] if node.is_due else []
-        if nodes.fetch is not None:
+        if nodes.fetch is not None and not (node.kind is Kind.CONTROLLER and node.before is None):
             names.append("the file on the node's host")
         current = f"{' and '.join(names) or path}{host}"
         # The backup always supplies the ids. It supplies other settings only for a node that leaves KRaft mode.

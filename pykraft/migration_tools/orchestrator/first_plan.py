@@ -61,7 +61,8 @@ def first_plan(
 #
 # `properties` is a copy of each node's server.properties on this machine. The commands run in a shell on this machine:
 # `restart` copies the file to the node and restarts the node, `check` succeeds while the node runs, and `fetch` renews
-# the copy before each change. `log` prints the end of the log of a node that has died.
+# the copy before each change, so edit a running node's file on that node. `log` prints the end of the log of a node
+# that has died. A plan for agents has neither `fetch` nor `log`.
 # {{id}}, {{host}} and {{properties}} are replaced for each node.
 
 zookeeper = {_toml(zookeeper)}
@@ -76,7 +77,7 @@ format = {_toml(format_command(cluster_id, release, quorum or Quorum({})))}
 restart = "{install_command()} && ssh {{host}} sudo systemctl restart kafka-controller"
 stop = "ssh {{host}} sudo systemctl stop kafka-controller"
 check = "ssh {{host}} systemctl is-active --quiet kafka-controller"
-# fetch = "ssh {{host}} sudo cat {CONTROLLER_CONFIG} > {{properties}}"
+fetch = "ssh {{host}} sudo cat {CONTROLLER_CONFIG} > {{properties}}"
 # log = "ssh {{host}} sudo journalctl -u kafka-controller -n 500"
 
 [controllers.hosts]
@@ -86,7 +87,7 @@ check = "ssh {{host}} systemctl is-active --quiet kafka-controller"
 properties = "{BROKER_FILE}"
 restart = "scp {{properties}} {{host}}:{_BROKER_CONFIG} && ssh {{host}} sudo systemctl restart kafka"
 check = "ssh {{host}} systemctl is-active --quiet kafka"
-# fetch = "scp {{host}}:{_BROKER_CONFIG} {{properties}}"
+fetch = "scp {{host}}:{_BROKER_CONFIG} {{properties}}"
 # log = "ssh {{host}} sudo tail -n 500 /var/log/kafka/server.log"
 
 [brokers.hosts]

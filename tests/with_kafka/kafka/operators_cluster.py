@@ -142,6 +142,7 @@ class OperatorsCluster:
             lambda line: f"{line[1]} = " + json.dumps(f"curl -sf {operator}/{line[1]}/{{id}}"),
             path.read_text(),
         )
+        text = re.sub(r"(?m)^fetch = .*$", "", text)  # The tests edit the plan's copies.
         path.write_text(re.sub(r"(?m)^(settle_s|reversible_days) = .*$", r"\1 = 0", text))
 
     def operate(self, action: str, node_id: int) -> bool:
