@@ -54,7 +54,6 @@ from pykraft.migration_tools.status import (
     has_wrong_zookeeper,
     identifying_offsets,
     is_ahead_of_log,
-    is_copy_due,
     is_dual_write_working,
     is_of_another_log,
 )
@@ -329,18 +328,14 @@ def _with_differences(facts: StatusFacts, log: LeadersLog, differences: int) -> 
     return replace(facts, unwritten=lag, is_lag_confirmed=lag > 0 and differences > 0)
 
 
-async def with_copy_checked(facts: StatusFacts, port: ZooKeeperPort) -> StatusFacts:
-    """If the copy from ZooKeeper is due, simulate it and set `copy_failure` on an error.
-
-    Reads all metadata. Raises ZooKeeperError.
-    """
-    if is_copy_due(facts):
-        try:
-            with suppress(RequestFailedError):  # The controller may have other rights.
-                await check_copy(port, PlainPasswords())
-        except ZnodeError as error:
-            return replace(facts, copy_failure=str(error))
-    return facts
+async def copy_failure(port: ZooKeeperPort) -> str | None:
+    """Simulate the copy from ZooKeeper, and return why it fails, or None. Reads all metadata. Raises ZooKeeperError."""
+    try:
+        with suppress(RequestFailedError):  # The controller may have other rights.
+            await check_copy(port, PlainPasswords())
+    except ZnodeError as error:
+        return str(error)
+    return None
 
 
 async def _read_once(

@@ -6,9 +6,12 @@ import argparse
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 import msgspec
+import trio
+from msgspec.structs import replace
 
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import (
@@ -24,21 +27,23 @@ from pykraft.migration_tools.controller_protection import with_protection_checke
 from pykraft.migration_tools.findings import Acceptances, Severity, shortened
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.read_progress import ReportingPort
+from pykraft.migration_tools.slow_reads import SlowRead, reuse_s
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
     STANDSTILL_S,
     StageName,
     StatusFacts,
     broker_ids,
+    is_copy_due,
     metrics,
     stages,
     verdict,
 )
 from pykraft.migration_tools.status_facts import (
     WRITE_IN_FLIGHT_S,
+    copy_failure,
     status_facts,
     with_all_znodes_compared,
-    with_copy_checked,
     with_hazards,
 )
 from pykraft.migration_tools.tasks import background_tasks, keep_open
@@ -149,6 +154,8 @@ async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
     port: ZooKeeperPort | None = None
     acceptances = Acceptances(options.accept)
 
+    started_s, last_copy_check = trio.current_time(), SlowRead[str | None]()
+
     async def read(on_watch: Callable[[str], None] | None) -> StatusFacts:
         nonlocal port
         if port is None and options.zookeeper is not None:
@@ -161,7 +168,9 @@ async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
         if port is not None and on_watch is not None:
             facts = await with_all_znodes_compared(facts, log, ReportingPort(port, on_watch), acceptances)
         facts = await with_hazards(facts, log, port, acceptances, with_deletions=on_watch is not None, report=say)
-        facts = facts if port is None else await with_copy_checked(facts, port)
+        if port is not None and is_copy_due(facts):
+            age_s_max = reuse_s(trio.current_time() - started_s)
+            facts = replace(facts, copy_failure=await last_copy_check.result(partial(copy_failure, port), age_s_max))
         return await with_protection_checked(facts, log, port, acceptances)
 
     async with background_tasks() as nursery:
