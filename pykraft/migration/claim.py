@@ -21,7 +21,7 @@ import msgspec
 
 from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.migration import claim_record
-from pykraft.migration.claim_record import Claimant, ClaimRecord
+from pykraft.migration.claim_record import Claimant, ClaimRecord, LogPosition
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
@@ -43,19 +43,23 @@ class AlreadyClaimed(msgspec.Struct, frozen=True):
 class ClaimRecordUpdate(msgspec.Struct, frozen=True):
     """The write to `/pykraft-claiming-log` that records which metadata log's leader takes over `/controller`.
 
-    `stored` is the znode's current content, and `previous` is the leader that `/migration` still names.
+    `stored` is the znode's current content, and `previous` is the leader that `/migration` still names. `written` is
+    taken over from the previous claim.
     """
 
     claimant: Claimant
     previous: Claimant | None
     stored: claim_record.Stored
+    written: LogPosition | None = None
 
     def ops(self, timestamp_ms: int, zk_controller_epoch: int) -> list[Op]:
         """Return the operations that delete and recreate `/pykraft-claiming-log`.
 
         Unlike setData, this needs no permission on a znode that another controller created.
         """
-        content = ClaimRecord(self.claimant, timestamp_ms, zk_controller_epoch, self.previous).encode()
+        content = ClaimRecord(
+            self.claimant, timestamp_ms, zk_controller_epoch, self.previous, written=self.written
+        ).encode()
         deletion = [] if self.stored is None else [Delete(claim_record.PATH, ANY_VERSION)]
         return [*deletion, Create(claim_record.PATH, content)]
 
@@ -168,7 +172,8 @@ def plan_recording(
     holder = None if controller is None else znodes.decode_controller(controller.data)
     zk_epoch = None if epoch is None else znodes.decode_controller_epoch(epoch.data)
     if isinstance(stored, ClaimRecord) and stored.is_of_last_claim(holder, zk_epoch):
-        return ClaimRecordUpdate(claimant, stored.claimant_of(migration), stored)
+        written = claim_record.written_beyond(migration, stored)
+        return ClaimRecordUpdate(claimant, stored.claimant_of(migration), stored, written)
     return ClaimRecordUpdate(claimant, None, stored)
 
 

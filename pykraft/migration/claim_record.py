@@ -11,6 +11,9 @@ The claim's transaction creates the znode, and `pykraft migration rollback` dele
 - `timestamp_ms` and `zk_controller_epoch` are what the same transaction wrote to `/controller` and `/controller_epoch`.
 - `previous` is null, or the claimant that `/migration` named at the claim, because a leader can stop before it has
   written `/migration`.
+- `written` is optional. It has the `epoch` and `offset` of the last record that a write to ZooKeeper may reflect, if
+  that write did not move `/migration` there: a part of a sync or of a large change, or a change after a rejected write.
+  The leader stores it before such a write. A new claim keeps it, unless the operator has accepted a loss.
 
 A manual rollback can leave the znode in place, because it is valid only while both of these hold:
 
@@ -53,12 +56,25 @@ class Claimant(msgspec.Struct, frozen=True):
         return named == (self.controller_id, self.first_record.epoch)
 
 
+class LogPosition(msgspec.Struct, frozen=True, order=True):
+    """The leader epoch and the offset of a committed record."""
+
+    epoch: int
+    offset: int
+
+    @classmethod
+    def of(cls, migration: ZkMigrationLeadershipState) -> LogPosition:
+        """Return the position that `/migration` names."""
+        return cls(migration.kraft_metadata_epoch, migration.kraft_metadata_offset)
+
+
 class ClaimRecord(msgspec.Struct, frozen=True):
     """The content of `/pykraft-claiming-log`, which identifies the metadata log whose leader took over `/controller`.
 
     `claimant` is that leader. It wrote `timestamp_ms` to `/controller` and `zk_controller_epoch` to
     `/controller_epoch`; if those znodes hold other values, another takeover has happened since. `previous` is the
-    leader that `/migration` named at the takeover, because the new leader updates that znode only afterwards.
+    leader that `/migration` named at the takeover, because the new leader updates that znode only afterwards. `written`
+    says how far ZooKeeper may be ahead of the offset in `/migration`.
     """
 
     claimant: Claimant
@@ -66,6 +82,7 @@ class ClaimRecord(msgspec.Struct, frozen=True):
     zk_controller_epoch: int
     previous: Claimant | None = None
     format: int = FORMAT_VERSION
+    written: LogPosition | None = None
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)
@@ -92,6 +109,22 @@ Stored: TypeAlias = ClaimRecord | Unreadable | None
 def decode(data: bytes | None) -> ClaimRecord | Unreadable:
     """Decode `/pykraft-claiming-log`. Return `Unreadable` for invalid JSON or a newer format."""
     return decode_versioned(data, ClaimRecord, FORMAT_VERSION)
+
+
+def written_beyond(migration: ZkMigrationLeadershipState, record: Stored) -> LogPosition | None:
+    """Return the position after that of `/migration` which ZooKeeper may reflect, if `record` has one that counts.
+
+    It does not count if `/migration` names another leader, or once the operator has accepted a loss.
+    """
+    if not isinstance(record, ClaimRecord) or record.written is None or record.claimant_of(migration) is None:
+        return None
+    return record.written if not migration.is_loss_accepted and record.written > LogPosition.of(migration) else None
+
+
+def with_written(migration: ZkMigrationLeadershipState, record: Stored) -> ZkMigrationLeadershipState:
+    """Return the content of `/migration` with the furthest position that ZooKeeper may reflect."""
+    written = written_beyond(migration, record)
+    return migration if written is None else migration.with_offset(written.offset, written.epoch)
 
 
 def may_have_had(log: Sequence[EpochStart], record: EpochStart) -> bool:

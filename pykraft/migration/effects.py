@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta
+from pykraft.migration.claim_record import LogPosition
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.refused_logs import EpochStart, RefusedLogs
 from pykraft.migration.states import EMPTY, MigrationDriverState, ZkMigrationLeadershipState
@@ -109,11 +110,15 @@ class Reconcile:
 
 @dataclass(frozen=True, slots=True)
 class WriteZk:
-    """A job that applies operations to ZooKeeper and stores `state` in `/migration`. Its result is Written."""
+    """A job that applies operations to ZooKeeper and stores `state` in `/migration`. Its result is Written.
+
+    `reflects` is the position from which the operations were planned, if `state` keeps an earlier one.
+    """
 
     job: int
     state: ZkMigrationLeadershipState
     operations: Sequence[ZkOperation]
+    reflects: LogPosition | None = None
 
 
 Job: TypeAlias = (

@@ -5,7 +5,8 @@ log. So before it takes over (claims) `/controller`, the leader reads that znode
 and `/pykraft-claiming-log` in one round trip. Unless the operator has accepted data loss by setting
 `kraft_metadata_epoch` to 0, the log is refused in these cases:
 
-1. It lacks the offset and epoch in `/migration`, or the epoch of the leader that `/migration` names.
+1. It lacks the offset and epoch in `/migration`, the later ones in `/pykraft-claiming-log`, or the epoch of the leader
+   that `/migration` names.
 2. It has a record that `/pykraft-refused-logs` lists.
 3. `/pykraft-claiming-log` is valid, and the log lacks the record that this znode stores for that leader.
 4. That znode is not valid, and the log began that leader's epoch after the last write to `/migration`.
@@ -113,9 +114,8 @@ class LogGuard:
 
     def _evidence_of_another_log(self) -> str | None:
         migration = self._read.state
-        as_leader = migration.with_leader(migration.kraft_controller_id, self._leader_epoch)
         return (
-            preconditions.log_diverged_from_zookeeper(self._log_epochs, as_leader)
+            preconditions.log_lacks_written(self._log_epochs, migration, self._read.claim_record, self._leader_epoch)
             or preconditions.log_lacks_last_claim(self._log_epochs, migration, self._leader_epoch)
             or self._other_identity()
         )

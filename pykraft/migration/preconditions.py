@@ -239,6 +239,19 @@ def log_diverged_from_zookeeper(log_epochs: Sequence[tuple[int, int]], state: Zk
     )
 
 
+def log_lacks_written(
+    log_epochs: Sequence[tuple[int, int]],
+    stored: ZkMigrationLeadershipState,
+    record: claim_record.Stored,
+    leader_epoch: int,
+) -> str | None:
+    """Return a message if the log of a new leader lacks a record that `/migration` or `/pykraft-claiming-log` names."""
+    for each in stored, claim_record.with_written(stored, record):
+        if reason := log_diverged_from_zookeeper(log_epochs, each.with_leader(each.kraft_controller_id, leader_epoch)):
+            return reason
+    return None
+
+
 def log_lacks_last_claim(
     log_epochs: Sequence[tuple[int, int]], stored: ZkMigrationLeadershipState, leader_epoch: int
 ) -> str | None:

@@ -20,7 +20,6 @@ from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log_tools.reader import StoredLog
 from pykraft.migration import claim_record, refused_logs
-from pykraft.migration.preconditions import log_behind_zookeeper
 from pykraft.migration.refused_logs import EpochStart, Unreadable
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Acceptances, finding_id
@@ -167,14 +166,12 @@ def _is_older_than(
     before_snapshot: Sequence[EpochStart] = (),
 ) -> bool:
     """Return whether this metadata log lacks changes that are in ZooKeeper. Read ZooKeeper before the log."""
-    stored = zookeeper.migration
-    is_behind = stored is not None and log_behind_zookeeper(image, stored) is not None
     facts = StatusFacts(
         image=image,
         leader_id=-1,
         voters={},
         zookeeper=zookeeper,
-        is_log_behind=is_behind or is_of_another_log(zookeeper, image, starts),
+        is_log_behind=zookeeper.is_written_beyond(image) or is_of_another_log(zookeeper, image, starts),
         epoch_starts=starts,
         before_snapshot=before_snapshot,
     )

@@ -135,6 +135,14 @@ class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     is_written_by_pykraft: bool = False
     """Whether pykraft's controller wrote /migration, judging by the order of its JSON keys."""
 
+    def is_written_beyond(self, image: MetadataImage) -> bool:
+        """Return whether ZooKeeper was written from a record after the end of `image`."""
+        if self.migration is None:
+            return False
+        return (
+            preconditions.log_behind_zookeeper(image, claim_record.with_written(self.migration, self.claim)) is not None
+        )
+
     @property
     def has_pykraft_claim(self) -> bool:
         """Whether the controller in /migration has also written pykraft's znode that identifies its metadata log.
@@ -226,13 +234,12 @@ def is_ahead_of_log(zookeeper: ZooKeeperFacts, image: MetadataImage, leader_id: 
     That is so if /controller names a later epoch or another leader of this epoch, or if /migration is past the log's
     end.
     """
-    holder, stored = zookeeper.controller, zookeeper.migration
+    holder = zookeeper.controller
     if holder is not None and holder.is_kraft:
         claimed_epoch = holder.kraft_controller_epoch or 0
         if claimed_epoch > leader_epoch or (claimed_epoch == leader_epoch and holder.broker_id != leader_id):
             return True
-    is_copied = image.zk_migration_state is ZkMigrationState.MIGRATION
-    return is_copied and stored is not None and preconditions.log_behind_zookeeper(image, stored) is not None
+    return image.zk_migration_state is ZkMigrationState.MIGRATION and zookeeper.is_written_beyond(image)
 
 
 def is_of_another_log(zookeeper: ZooKeeperFacts, image: MetadataImage, log: Sequence[refused_logs.EpochStart]) -> bool:
@@ -245,9 +252,8 @@ def is_of_another_log(zookeeper: ZooKeeperFacts, image: MetadataImage, log: Sequ
     holder, stored = zookeeper.controller, zookeeper.migration
     if image.zk_migration_state is ZkMigrationState.MIGRATION and stored is not None:
         epochs = [(each.epoch, each.offset) for each in log]
-        as_next_leader = stored.with_leader(stored.kraft_controller_id, image.epoch + 1)
         return bool(
-            preconditions.log_diverged_from_zookeeper(epochs, as_next_leader)
+            preconditions.log_lacks_written(epochs, stored, zookeeper.claim, image.epoch + 1)
             or preconditions.log_has_other_identity(
                 log, stored, zookeeper.claim, holder, zookeeper.written_after_claim_ms
             )

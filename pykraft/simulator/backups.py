@@ -58,8 +58,7 @@ class Backup(NamedTuple):
 class BackupSimulation(MigrationSimulation):
     """Simulates one seed of a migration in which an operator restores outdated controller disks.
 
-    `story` is a set of descriptions of what happened: the operator's actions, and any backup that could not be
-    recognized as outdated.
+    `story` is a set of descriptions of the operator's actions.
     """
 
     def __init__(self, seed: int) -> None:
@@ -103,7 +102,7 @@ class BackupSimulation(MigrationSimulation):
             await self._run_for_a_while()
             await self._stop_all()
             newest = self._back_up()
-            await self._run_from(backup, "restores a backup", may_pass=self._has_stored_offset_and_epoch(backup))
+            await self._run_from(backup, "restores a backup")
         if self._has_claimed():
             self._note_action("the older disks have passed")
         elif self._random.random() < 0.5:
@@ -169,15 +168,12 @@ class BackupSimulation(MigrationSimulation):
         if not self._has_claimed():
             await self._run_from(newest, "brings the newest disks")
 
-    async def _run_from(self, backup: Backup, action: str, *, may_pass: bool = False) -> None:
-        """Restore the stopped voters from `backup`, run them for a while, and stop them.
-
-        With `may_pass`, lost topics do not fail the simulation.
-        """
+    async def _run_from(self, backup: Backup, action: str) -> None:
+        """Restore the stopped voters from `backup`, run them for a while, and stop them."""
         self._note_action(action)
         self._insert(backup)
         self._zk_epoch_at_restore, self._migration_at_restore = self._zk_epoch(), self._migration()
-        self._may_lose_topics = may_pass
+        self._may_lose_topics = False
         self._start_all()
         await self._run_for_a_while()
         await self._stop_all()
@@ -265,19 +261,6 @@ class BackupSimulation(MigrationSimulation):
         """
         return self._zk_epoch() != self._zk_epoch_at_restore or self._migration() != self._migration_at_restore
 
-    def _has_stored_offset_and_epoch(self, backup: Backup) -> bool:
-        """Return whether a backup reaches the offset and epoch in /migration, and so cannot be
-        recognized as outdated.
-        """
-        stored = self._migration()
-        is_in_window = any(
-            disk.end_offset > stored.kraft_metadata_offset and disk.last_epoch >= stored.kraft_controller_epoch
-            for disk in backup.disks.values()
-        )
-        if is_in_window:
-            self._note_action("window: the backup has the stored epoch and offset")
-        return is_in_window
-
     def is_from_lost_log(self, zk_epoch: int) -> bool:
         """Return whether this ZooKeeper controller epoch was current when the disks were last replaced."""
         return zk_epoch == self._zk_epoch_at_restore
@@ -285,8 +268,7 @@ class BackupSimulation(MigrationSimulation):
     def on_topic_replaced(self, node_id: int, name: str, topic_id: str) -> None:
         """Raise InvariantError if a controller removed a topic from ZooKeeper that the committed log never had.
 
-        The check is skipped if the operator has accepted the loss of the newest log, or has restored a backup that
-        cannot be recognized as outdated.
+        The check is skipped if the operator has accepted the loss of the newest log.
         """
         if not self._may_lose_topics:
             super().on_topic_replaced(node_id, name, topic_id)

@@ -9,14 +9,18 @@ import pytest
 from msgspec.structs import replace
 
 from pykraft.migration import claim_record, events, preconditions
-from pykraft.migration.claim_record import CLOCK_DIFFERENCE_MS_MAX, Claimant, ClaimRecord
+from pykraft.migration.claim_record import CLOCK_DIFFERENCE_MS_MAX, Claimant, ClaimRecord, LogPosition
 from pykraft.migration.log_guard import LogGuard
+from pykraft.migration.operations import MULTI_OPERATIONS_MAX, ZkOperation, ZkOperationType
 from pykraft.migration.refused_logs import EpochStart, Unreadable
 from pykraft.migration.states import EMPTY
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
 from pykraft.server.migration.older_log_znodes import GUARD_PATHS, first_read
 from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
+from pykraft.zookeeper.port import Create
 
 NODE = 3000
 NOW_MS = 1_700_000_000_000
@@ -44,7 +48,25 @@ class Site:
         """
         self.now_ms += 1
         claimant = first_record and Claimant(NODE, first_record)
-        await MigrationZooKeeper(self.port, lambda: self.now_ms).claim(state, None, claimant)
+        self.zookeeper = MigrationZooKeeper(self.port, lambda: self.now_ms)
+        self.state = await self.zookeeper.claim(state, None, claimant)
+
+    async def write(self, count, offset):
+        """Create znodes for a change at an offset of epoch 2. The last transaction stores that offset."""
+        creations = [Create(f"/config/clients/{offset}-{number}", b"{}") for number in range(count)]
+        operations = [ZkOperation(ZkOperationType.UPDATE_CLIENT_QUOTA, "clients", tuple(creations))]
+        self.state = await self.zookeeper.write(operations, self.state.with_offset(offset, 2), store=True)
+
+    async def interrupt_a_large_write(self, offset):
+        self.server.inject(Fault(FaultKind.NO_AUTH, On.WRITE, f"/config/clients/{offset}-{MULTI_OPERATIONS_MAX}"))
+        with pytest.raises(ZooKeeperError):
+            await self.write(MULTI_OPERATIONS_MAX + 1, offset)
+        assert f"{offset}-0" in self.server.get_children("/config/clients")
+
+    async def refused_backups(self):
+        """Return whether restarted backups that end with the offsets 59 and 60 are refused."""
+        logs = ([FIRST, CLAIMED, EpochStart(9, offset, NOW_MS + 9_000)] for offset in (60, 61))
+        return [bool((await self.guard(log)).objection()) for log in logs]
 
     async def guard(self, log):
         state, found = await MigrationZooKeeper(self.port, lambda: 0).read_migration_state_with(GUARD_PATHS, EMPTY)
@@ -78,6 +100,7 @@ async def test_taking_over_zookeeper_stores_the_metadata_logs_identity_as_versio
         "timestamp_ms": NOW_MS + 2_001,
         "zk_controller_epoch": 5,
         "previous": None,
+        "written": None,
     }
 
 
@@ -136,6 +159,42 @@ async def test_controllers_are_refused_while_the_znode_that_identifies_the_metad
     assert (await site.guard(OWN_LOG)).take_refusal_to_store() is None
     site.server.delete(claim_record.PATH)
     assert not (await site.guard(OWN_LOG)).objection()
+
+
+async def test_a_backup_that_lacks_an_interrupted_write_is_refused_until_the_operator_accepts_the_loss(site):
+    assert await site.refused_backups() == [False, False]
+    await site.interrupt_a_large_write(60)
+    assert await site.refused_backups() == [True, False]
+    site.server.set(paths.MIGRATION, MIGRATION.with_offset(50, 0).encode())
+    assert await site.refused_backups() == [False, False]
+
+
+@pytest.mark.parametrize(("metadata_epoch", "kept"), [(2, LogPosition(2, 60)), (0, None)])
+async def test_a_new_claim_keeps_the_written_position_unless_a_loss_was_accepted(site, metadata_epoch, kept):
+    await site.interrupt_a_large_write(60)
+    stored = MIGRATION.with_offset(50, metadata_epoch)
+    site.server.set(paths.MIGRATION, stored.encode())
+    await site.claim(NEXT, stored.with_leader(NODE, 3))
+    assert claim_record.decode(site.server.get(claim_record.PATH)).written == kept
+
+
+async def test_a_write_that_moves_the_migration_znode_in_one_transaction_leaves_the_claim_record_alone(site):
+    await site.write(1, 60)
+    assert claim_record.decode(site.server.get(claim_record.PATH)).written is None
+
+
+@pytest.mark.parametrize("trouble", ["missing", "malformed", On.READ, On.WRITE])
+async def test_dual_write_goes_on_if_the_written_position_cannot_be_stored(site, caplog, trouble):
+    if trouble == "missing":
+        site.server.delete(claim_record.PATH)
+    elif trouble == "malformed":
+        site.server.set(claim_record.PATH, b"{")
+    else:
+        site.server.inject(Fault(FaultKind.NO_AUTH, trouble, claim_record.PATH, times=100))
+    for offset in 60, 61:
+        await site.write(MULTI_OPERATIONS_MAX + 1, offset)
+    assert json.loads(site.server.get(paths.MIGRATION))["kraft_metadata_offset"] == 61
+    assert caplog.text.count(f"{claim_record.PATH} cannot be updated") == 1
 
 
 def test_the_log_identity_znode_decodes_as_unreadable_if_its_format_version_is_too_new():

@@ -483,7 +483,18 @@ def test_a_stored_plan_keeps_the_ids_that_it_accepts(stored):
 
 
 @pytest.mark.integration
-@samples("rejected-write")
+@samples("written-position")
+def test_a_stored_written_position_refuses_the_backup_that_lacks_it(stored):
+    with (
+        in_memory_zookeeper(stored / "rejected-write.json") as (zookeeper, _),
+        controller(data_directory=stored / "backup", node_id=3000, zookeeper=zookeeper) as c,
+    ):
+        c.wait_event("kafka_problem_avoided", problem="older-log", timeout_s=DEADLINE_S)
+        assert "later" in zookeeper.get_children("/brokers/topics")
+
+
+@pytest.mark.integration
+@samples("rejected-write", "written-position")
 def test_dual_write_resumes_on_stored_znodes_that_are_ahead_of_the_migration_znode(stored):
     with in_memory_zookeeper(stored / "rejected-write.json") as (zookeeper, _):
         assert b"777" not in zookeeper.get("/config/topics/orders")

@@ -14,6 +14,7 @@ from __future__ import annotations
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration import effects, events
+from pykraft.migration.claim_record import LogPosition
 from pykraft.migration.dual_write.merged_writes import MergedWrites
 from pykraft.migration.dual_write.way import Reaction
 from pykraft.migration.held_changes import HeldChanges
@@ -66,7 +67,7 @@ class OwnWay:
             if self._held.awaits_write and any(map(self._has_untried_config, self._rejected)):
                 return self._writes.reconcile(job, image, leadership)  # The znode may have been repaired.
             others = [each for each in due.operations if entity_of(each) not in self._rejected]
-            due = effects.WriteZk(job, leadership, others) if others else None
+            due = effects.WriteZk(job, leadership, others, LogPosition.of(due.state)) if others else None
         if due is None:
             self._held.on_written(image.offset)  # Changes that undo each other need no write.
         return due

@@ -12,11 +12,14 @@ attempt first gets the version of `/migration` again. Source: core kafka.zk.Kafk
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
+
+from msgspec.structs import replace
 
 from pykraft.client.zk_reader import state_from
 from pykraft.controller.migration_differences import OWN_WAY, DifferencePolicy
@@ -30,6 +33,7 @@ from pykraft.migration.claim import (
     plan_renewal,
     refuse_if_rolled_back,
 )
+from pykraft.migration.claim_record import ClaimRecord, LogPosition
 from pykraft.migration.operations import (
     Applied,
     LostClaim,
@@ -62,6 +66,7 @@ from pykraft.zookeeper.ops import (
     require_applied,
 )
 from pykraft.zookeeper.port import (
+    ANY_VERSION,
     UNKNOWN_VERSION,
     ChildrenResult,
     Create,
@@ -69,9 +74,12 @@ from pykraft.zookeeper.port import (
     Delete,
     Op,
     ReadError,
+    SetData,
     ZooKeeperPort,
 )
 from pykraft.zookeeper.znodes import ZnodeError
+
+log = logging.getLogger(__name__)
 
 ATTEMPTS_MAX: Final = 10
 """How often in a row to retry a conflicting transaction, or to try to get the version of `/migration`.
@@ -108,6 +116,10 @@ class MigrationZooKeeper:
         self._started_ms = now_ms()
         self._differences = differences
         self.imitation = KafkaImitation(differences)
+        self._claimant: claim_record.Claimant | None = None
+        self._announced: LogPosition | None = None
+        """The position that this claim has last tried to store in `/pykraft-claiming-log`."""
+        self._has_warned = False
 
     async def read_migration_state(self, initial: ZkMigrationLeadershipState = EMPTY) -> ZkMigrationLeadershipState:
         """Read `/migration`, creating it and Kafka's top-level paths if they are missing. Raises ZnodeError."""
@@ -151,6 +163,7 @@ class MigrationZooKeeper:
         claim that would depose a ZooKeeper-mode controller or keep one from being elected.
         """
         port = self._port
+        self._claimant, self._announced, self._has_warned = claimant, None, False
         epoch_before, controller, epoch_after = [
             await get_data(port, path) for path in (paths.CONTROLLER_EPOCH, paths.CONTROLLER, paths.CONTROLLER_EPOCH)
         ]
@@ -225,6 +238,7 @@ class MigrationZooKeeper:
         *,
         store: bool,
         rejected: RejectedEntities | None = None,
+        reflects: LogPosition | None = None,
     ) -> ZkMigrationLeadershipState:
         """Run operations in order, in fenced transactions. With `store`, the last one writes `state` to `/migration`.
 
@@ -234,6 +248,8 @@ class MigrationZooKeeper:
 
         With `rejected`, an entity whose znode ZooKeeper rejects is added there instead of raising. The entities in
         `rejected` are left out, and `/migration` is written only if there are none.
+
+        `reflects` is the position of the image from which the operations were planned, if it is not that of `state`.
         """
         ops = list(chain.from_iterable(operation.ops for operation in operations))
         if self.imitation.skips_write(ops):
@@ -244,7 +260,7 @@ class MigrationZooKeeper:
         if rejected is not None:
             rejected.expect(operations)
         ops = await with_stored_secrets(without_closed_znodes(self._port, rejected), self._passwords, ops)
-        return await self._run(ops, state, store, ATTEMPTS_MAX, rejected)
+        return await self._run(ops, state, store, ATTEMPTS_MAX, rejected, reflects or LogPosition.of(state))
 
     async def _run(
         self,
@@ -253,8 +269,9 @@ class MigrationZooKeeper:
         store: bool,
         repairs_max: int,
         rejected: RejectedEntities | None = None,
+        reflects: LogPosition | None = None,
     ) -> ZkMigrationLeadershipState:
-        """Run ops in one or more fenced transactions, and return the new state. `rejected` is as in `write`.
+        """Run ops in one or more fenced transactions, and return the new state. See `write` for the arguments.
 
         A transaction that conflicts with the existing znodes is adjusted and retried up to `repairs_max` times in a
         row.
@@ -267,6 +284,8 @@ class MigrationZooKeeper:
             stores = store and not pending and not rejected.errors
             if not batch and not stores:
                 continue
+            if batch and reflects is not None and (not stores or reflects > LogPosition.of(state)):
+                await self._announce(reflects, state)
             try:
                 outcome = await self._send(batch, state, store=stores)
             except RequestTooLargeError as error:  # `split` gives an op that is too large its own transaction.
@@ -283,6 +302,31 @@ class MigrationZooKeeper:
                 rejected.add(rejected.owner_of(op), RequestFailedError(outcome.code, "writing", op.path))
                 pending.appendleft(batch)
         return state
+
+    async def _announce(self, position: LogPosition, state: ZkMigrationLeadershipState) -> None:
+        """Store in `/pykraft-claiming-log` that ZooKeeper is about to reflect a position which `/migration` lacks.
+
+        This is a transaction of its own, so that a missing or unwritable znode cannot stop dual write.
+        """
+        if self._claimant is None or position == self._announced:
+            return
+        (found,) = await get_data_many(self._port, [claim_record.PATH])
+        record, problem = stored_claim_record(found), None
+        if not isinstance(record, ClaimRecord) or record.claimant != self._claimant:
+            problem = "it is missing, unreadable or not this controller's"
+        elif record.written is None or record.written < position:
+            update = SetData(claim_record.PATH, replace(record, written=position).encode(), ANY_VERSION)
+            if isinstance(outcome := await self._send([update], state, store=False), Rejected):
+                problem = f"ZooKeeper responds with {outcome.code.name}"
+        self._announced = position
+        if problem is not None and not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "The znode %s cannot be updated: %s. Dual write goes on, but a backup of the metadata log from now on"
+                " may not be recognised as outdated. A controller failover creates the znode anew.",
+                claim_record.PATH,
+                problem,
+            )
 
     def _split(self, ops: Sequence[Op], *, stores: bool) -> list[list[Op]]:
         """Split `ops` into transactions that fit ZooKeeper's request size limit.

@@ -474,7 +474,7 @@ class MigrationRunner:
     async def _write(self, job: effects.WriteZk, rejected: RejectedEntities | None) -> events.Written:
         self._zookeeper.imitation.require_version()
         operations = job.operations
-        state = await self._zookeeper.write(operations, job.state, store=True, rejected=rejected)
+        state = await self._zookeeper.write(operations, job.state, store=True, rejected=rejected, reflects=job.reflects)
         if rejected is not None and rejected.errors:
             self._report_lost_write(next(each for each in operations if entity_of(each) in rejected.errors))
             operations = rejected.other_operations(operations)

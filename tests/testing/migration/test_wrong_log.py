@@ -18,8 +18,10 @@ from pykraft.migration_tools.status import has_older_log
 from pykraft.migration_tools.status_facts import status_facts
 from pykraft.testing import WaitTimeoutError
 from pykraft.zookeeper.errors import ConnectTimeoutError
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.support.waiting import until
 from tests.testing.migration.backups import (
+    accept_the_loss,
     copy_directories,
     create_and_store_topic,
     grow_past_the_stored_offset,
@@ -237,3 +239,30 @@ def test_migration_wait_and_advance_succeed_after_a_controller_failover(kafka_mi
     m.controllers.restart()
     m.advance("kraft-brokers")
     assert command("status")[0] == 0
+
+
+@pytest.mark.parametrize("way_out", ["newest-log", "accepted-loss"])
+def test_a_backup_from_the_time_of_a_rejected_write_deletes_no_topic(kafka_migration, command, tmp_path, way_out):
+    m = kafka_migration
+    m.advance("kraft-brokers")
+    fault = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, "/config/topics/orders", times=10**6))
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    until(lambda: fault.times < 10**6, "ZooKeeper rejects the config", deadline_s=TIMEOUT_S)
+    copy_directories(m, tmp_path / "backup")
+    m.controller.create_topic("recent")
+    m.zookeeper.wait(lambda zk: "recent" in zk.get_children("/brokers/topics"), TIMEOUT_S)
+    m.controllers.stop()
+    fault.times = 0
+    copy_directories(m, tmp_path / "newest")
+    assert "refused: older-log" in command("finalize", data=tmp_path / "backup" / "0")[1]
+    replace_directories(m, tmp_path / "backup")
+    start_and_see_the_refusal(m)
+    assert "older-log" in command("status")[1]
+    if way_out == "accepted-loss":
+        accept_the_loss(m)
+    m.controllers.stop()
+    if way_out == "newest-log":
+        replace_directories(m, tmp_path / "newest")
+    m.controllers.start()
+    m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    assert ("recent" in m.zookeeper.get_children("/brokers/topics")) == (way_out == "newest-log")
