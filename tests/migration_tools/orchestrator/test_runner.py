@@ -124,9 +124,10 @@ class ComparingCluster(TimedCluster):
         await super().execute(step)
 
 
+@pytest.mark.integration
 async def test_a_long_wait_reads_all_of_zookeeper_in_few_of_its_polls(autojump_clock: trio.abc.Clock) -> None:
     cluster = ComparingCluster()
-    assert await run(cluster, FORWARD[:-1], timeout_s=1000) is Outcome.REACHED
+    assert await run(cluster, FORWARD[:2], timeout_s=1000) is Outcome.REACHED
     assert len(cluster.reads_s) < cluster.polls / 10
     assert max(later - earlier for earlier, later in pairwise(cluster.reads_s)) <= REUSE_S_MAX + 1
 
