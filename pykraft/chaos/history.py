@@ -22,7 +22,6 @@ class History:
     ended_s: float
     seed: int | None = None
     allowed: AbstractSet[str] = frozenset()
-    is_strict: bool = False
     is_exactly_once: bool = False
     input: WrittenInput | None = None
     output: ReadOutput | None = None

@@ -38,10 +38,6 @@ def verdict(history: History) -> ChaosReport:
     is_valid = report.was_used and not history.has_survived_kill
     evidence = [item for item in observed if isinstance(item, Evidence) and is_valid]
     abandoned = sum(item.records for item in evidence if item.kind == "abandoned")
-    if abandoned and not history.is_strict:
-        evidence = [item for item in evidence if item.kind != "abandoned"]
-        reason = "the application may have handled their errors; in a strict run they are a finding"
-        doubts.insert(0, Doubt(("abandoned",), f"{abandoned:,} record(s) were never stored, but {reason}"))
     found = findings_of(evidence, history.faults, history.begun_s)
     findings = [finding for finding in found if finding.kind not in history.allowed]
     allowed = [finding for finding in found if finding.kind in history.allowed]

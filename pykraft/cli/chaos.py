@@ -71,7 +71,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="wait this long for the application's first Produce or Fetch (default: 60)",
     )
-    option("--strict", action="store_true", help="report records that were sent and never stored as `abandoned`")
+    option(
+        "--strict",
+        action=argparse.BooleanOptionalAction,
+        default=True,
+        help="fail for records that were sent and never stored (the default); --no-strict allows `abandoned`",
+    )
     option(
         "--restarts",
         type=int,

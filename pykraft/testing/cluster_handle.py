@@ -445,7 +445,7 @@ class Cluster(Quorum):
         recreate_topics: bool = False,
         catch_up_s: float = 60.0,
         start_timeout_s: float = 60.0,
-        strict: bool = False,
+        strict: bool = True,
         input: str | None = None,  # noqa: A002 - as --input
         input_value: str | bytes | None = None,
         output_topic: str | Sequence[str] | None = None,
@@ -470,7 +470,7 @@ class Cluster(Quorum):
             recreate_topics: Whether a generated schedule also deletes a topic and creates it again.
             catch_up_s: Once the cluster is healthy, a client that makes no progress for this long counts as stalled.
             start_timeout_s: How long the schedule waits for the first Produce or Fetch.
-            strict: Whether records that were sent and never stored are a finding.
+            strict: Whether records that were sent and never stored fail the test. False allows `abandoned`.
             input: A topic to which the run writes records, from the first Fetch until the cluster is healthy again.
                 Each has a unique token in place of `{id}` or `{uuid}`. If the application then still lags, it gets
                 extra records to show whether it still works. The extra records need not arrive in the output.

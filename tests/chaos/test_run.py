@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 import threading
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -193,12 +193,12 @@ def test_a_chaos_run_is_inconclusive_without_traffic_an_effective_fault_or_a_rec
 
 
 @pytest.mark.filterwarnings("ignore:the block ended")
-@pytest.mark.parametrize(("strict", "found"), [(False, []), (True, ["abandoned"])])
-def test_the_reports_first_line_mentions_records_that_were_sent_but_never_stored(c, strict, found):
-    with c.chaos(schedule=endless(), strict=strict, allow=["abandoned"]) as run:
+@pytest.mark.parametrize("options", [{}, {"allow": ["abandoned"]}, {"strict": False}])
+def test_records_that_were_sent_but_never_stored_fail_a_run_unless_they_are_allowed(c, options):
+    with nullcontext() if options else pytest.raises(ChaosError), c.chaos(schedule=endless(), **options) as run:
         c.on("Produce", error="NOT_ENOUGH_REPLICAS")
         assert [produce(c.broker(1), b"a", b"b"), produce(c.broker(1), b"c")] == ["NOT_ENOUGH_REPLICAS", "NONE"]
-    assert [each.kind for each in run.report.allowed] == found
+    assert [each.kind for each in (run.report.allowed if options else run.report.findings)] == ["abandoned"]
     assert "2 records were sent and never stored" in str(run.report).splitlines()[0]
     assert "without a flush" in str(run.report)
     passed = [each.get("name") for each in ET.fromstring(junit_xml([run.report])).iter("testcase") if not len(each)]
@@ -432,6 +432,6 @@ def test_a_scheduled_produce_error_affects_only_the_given_partition(c, tmp_path)
     c.create_topic("invoices", assignments=[[1], [1]])
     rule = 'api = "Produce"\ntopic = "invoices"\npartition = 0\nerror = "NOT_ENOUGH_REPLICAS"\ntimes = 3'
     (tmp_path / "one.toml").write_text(f'duration_s = 600\n[[step]]\nat_s = 0\nfault = "on"\n{rule}')
-    with c.chaos(schedule=tmp_path / "one.toml"):
+    with c.chaos(schedule=tmp_path / "one.toml", allow=["abandoned"]):
         until(lambda: produce(c.broker(1), os.urandom(8), topic="invoices") == "NOT_ENOUGH_REPLICAS")
         assert produce(c.broker(1), b"a", topic="invoices", partition=1) == produce(c.broker(1), b"b") == "NONE"

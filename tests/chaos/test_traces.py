@@ -107,7 +107,7 @@ def test_the_findings_for_a_lost_write_and_for_the_resulting_missing_output_are_
 
 
 def check_of_abandoned(s):
-    return next(check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned")
+    return next(check.result for check in s.report().checks if check.kind == "abandoned")
 
 
 def retry_with_the_same_timestamp(s, number):
@@ -124,7 +124,7 @@ def test_a_failed_write_is_not_reported_if_the_service_reprocesses_the_input_and
         s.write(7, error=error)
         s.now_s += 2
     s.write(*all_but(0, 7))
-    assert s.report(is_strict=True).findings == []
+    assert s.report().findings == []
 
 
 def test_a_failed_heartbeat_write_is_reported_as_abandoned_even_if_input_is_redelivered(s):
@@ -135,7 +135,7 @@ def test_a_failed_heartbeat_write_is_reported_as_abandoned_even_if_input_is_rede
     s.deliver(7)
     s.send("alive")
     s.write(*all_but(0))
-    assert [found.kind for found in s.report(is_strict=True).findings] == ["abandoned"]
+    assert [found.kind for found in s.report().findings] == ["abandoned"]
 
 
 @pytest.mark.parametrize(("value", "passes"), [("alive", False), ("audit", False), (TOKENS.text(7), True)])
@@ -146,7 +146,7 @@ def test_the_abandoned_write_check_excuses_a_write_cut_off_by_a_restart_only_if_
     s.recorder.on_restart()
     s.write(*all_but())
     assert (check_of_abandoned(s) == "passed") == passes
-    assert s.report(is_strict=True).findings == []
+    assert s.report().findings == []
 
 
 @pytest.mark.parametrize(
@@ -161,7 +161,7 @@ def test_another_instances_write_does_not_show_that_a_killed_producer_had_given_
     s.write(8, sequence=next_sequence)
     s.recorder.on_restart()
     s.write(*all_but(6, 7, 8))
-    assert [check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned"] == [result]
+    assert [check.result for check in s.report().checks if check.kind == "abandoned"] == [result]
 
 
 @pytest.mark.parametrize(("after_s", "result"), [(0.1, "not_checked"), (5, "failed")])
@@ -172,7 +172,7 @@ def test_a_producer_without_idempotence_is_not_blamed_if_a_kill_may_have_cut_its
     s.write(8)
     s.recorder.on_restart()
     s.write(*all_but(6, 7, 8))
-    assert [check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned"] == [result]
+    assert [check.result for check in s.report().checks if check.kind == "abandoned"] == [result]
 
 
 @pytest.mark.parametrize(
@@ -187,7 +187,7 @@ def test_a_record_given_up_long_before_a_restart_is_reported_if_its_producer_wen
     s.now_s += 7
     s.recorder.on_restart()
     s.write(*all_but(7, 8))
-    assert [check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned"] == [result]
+    assert [check.result for check in s.report().checks if check.kind == "abandoned"] == [result]
 
 
 @pytest.mark.parametrize("has_heartbeats", [False, True])
@@ -203,7 +203,8 @@ def test_the_abandoned_write_check_excuses_a_pause_if_output_is_complete_and_not
 def test_output_missing_after_a_failed_write_gets_the_advice_to_retry(s):
     s.write(0, error="NOT_LEADER_OR_FOLLOWER")
     s.write(*all_but(0))
-    assert [(found.kind, found.advice) for found in s.report().findings] == [("missing", remedies.RETRY)]
+    findings = [(found.kind, found.advice) for found in s.report().findings]
+    assert findings == [("abandoned", remedies.RETRY), ("missing", remedies.RETRY)]
 
 
 @pytest.mark.parametrize("absent", [(8, 9), (2, 5, 7)], ids=["a gap", "holes"])

@@ -81,7 +81,8 @@ class ChaosOptions:
     @property
     def allowed(self) -> set[str]:
         """The kinds of finding that do not fail the run."""
-        return {self.allow} if isinstance(self.allow, str) else set(self.allow)
+        named = {self.allow} if isinstance(self.allow, str) else set(self.allow)
+        return named if self.strict else {*named, "abandoned"}
 
     @property
     def output_topics(self) -> tuple[str, ...]:

@@ -142,7 +142,6 @@ class ChaosDriver:
             ended_s=recorder.now_s(),
             seed=seed,
             allowed=options.allowed,
-            is_strict=options.strict,
             is_exactly_once=options.exactly_once,
             input=written,
             output=self._output.output if self._output else None,
