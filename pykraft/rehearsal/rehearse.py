@@ -7,11 +7,13 @@ import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
 from pykraft.common.blocking import run_blocking
+from pykraft.faults.errors import UnmetRuleError
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
 from pykraft.migration.preconditions import RESTART_BROKERS
@@ -55,7 +57,8 @@ def rehearse(
     """Start a lab copy of the `source` cluster, and migrate it to the stage `goal` without asking for approval.
 
     `lab` comes from `simulated_lab` or `real_lab`. If the preflight found blockers, the outcome is REFUSED, since a
-    real migration would not start either.
+    real migration would not start either. A run that reaches the goal without one of its faults has not tested that
+    fault, so its outcome is UNFIRED_RULE.
     """
     for finding in source.findings:
         reporter(str(finding))
@@ -64,15 +67,23 @@ def rehearse(
 
     copy = source.copy
     reporter(f"{len(source.tree)} znodes; starting {len(copy.brokers)} brokers and {len(copy.controllers)} controllers")
-    with lab as stages:
-        for reason, keys in copy.replaced.items():
-            reporter(f"replaced {EXPLANATIONS[reason]}: {', '.join(keys)}")
-        return stages.run(goal, reporter, timeout_s)
+    try:
+        with lab as stages:
+            for reason, keys in copy.replaced.items():
+                reporter(f"replaced {EXPLANATIONS[reason]}: {', '.join(keys)}")
+            result = stages.run(goal, reporter, timeout_s)
+    except UnmetRuleError as error:
+        reporter(f"rules that never fired: {error}")
+        return replace(result, outcome=Outcome.UNFIRED_RULE) if result.reached else result
+    return result
 
 
 @contextmanager
 def simulated_lab(source: Source, faults: Path | None = None, *, like_kafka: bool = False) -> Iterator[Stages]:
-    """Run simulated brokers and pykraft controllers. `faults` is the controllers' fault plan."""
+    """Run simulated brokers and pykraft controllers. `faults` is the controllers' fault plan.
+
+    Raises UnmetRuleError at the end of the block for a rule that has fired on no controller.
+    """
     zookeeper, copy, quiet = FakeZooKeeper(), source.copy, {"fetches": False, "tap": _ignore}
     with closing(zookeeper.connect(request_bytes_max=sys.maxsize)) as port:
         run_blocking(load_tree, port, copy.znodes(source.tree))
@@ -88,9 +99,11 @@ def simulated_lab(source: Source, faults: Path | None = None, *, like_kafka: boo
             controller_options={**LONG_TIMEOUTS, "like_kafka": like_kafka},
         )
         with nodes, _without_advice_to_restart():
+            rule_sets = [controller.rules for controller in nodes.controllers.handle.controllers.values()]
             if faults is not None:
-                for controller in nodes.controllers.handle.controllers.values():
-                    load_plan(faults, controller.rules)
+                for rules in rule_sets:
+                    load_plan(faults, rules)
+            planned = [*zip(*rule_sets, strict=True)]
             yield Stages(
                 nodes,
                 accept=source.plan.accept,
@@ -98,6 +111,8 @@ def simulated_lab(source: Source, faults: Path | None = None, *, like_kafka: boo
                 is_compared=True,
                 adapt=partial(_use_simulated_readers, zookeeper, nodes, has_faults=faults is not None),
             )
+            most_used = [max(copies, key=lambda rule: rule.applied) for copies in planned]
+            rule_sets[0].check(most_used)
 
 
 def _use_simulated_readers(

@@ -133,8 +133,18 @@ def test_a_rehearsal_reads_partition_znodes_only_once_before_the_copy_unless_fau
     monkeypatch.setattr(partitions, "partitions_in_zookeeper", lambda *args: readings.append(None) or read(*args))
     arguments = write_cluster(tmp_path, real_nodes)
     if has_faults:
-        (tmp_path / "faults.toml").write_text('[[on]]\napi = "DeleteTopics"\ndelay_s = 1\n')
+        (tmp_path / "faults.toml").write_text('[[on]]\napi = "DeleteTopics"\ndelay_s = 1\noptional = true\n')
         arguments = [*arguments, "--faults", str(tmp_path / "faults.toml")]
     code, result, log = rehearse(arguments, "--until", "quorum", "--timeout", "60")
     assert (code, len(readings) > 1) == (0, has_faults), log
     assert any("ACLs of the znodes" in text for text in result["not_compared"])
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("path", "expected"), [("/controller_epoch", (0, "reached")), ("/epoch", (1, "unfired-rule"))])
+def test_a_rehearsal_fails_if_a_rule_has_fired_on_no_controller(tmp_path, real_nodes, rehearse, path, expected):
+    arguments = write_cluster(tmp_path, real_nodes)
+    (tmp_path / "faults.toml").write_text(f'[[on_zookeeper]]\nop = "set"\npath = "{path}"\ndelay_s = 0.01\n')
+    code, result, log = rehearse(arguments, "--faults", str(tmp_path / "faults.toml"), "--until", "dual-write")
+    assert (code, result["outcome"]) == expected, log
+    assert ("never fired" in log) == bool(code)

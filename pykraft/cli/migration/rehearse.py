@@ -89,6 +89,10 @@ def _rehearse(options: argparse.Namespace) -> int:
         print(result_json(result, findings=findings, replaced=source.copy.replaced, not_compared=not_compared))
     elif result.outcome is Outcome.REFUSED:
         print(f"{options.until} is not reached: fix the blockers above, or add their ids to `accept` in the plan")
+    elif result.outcome is Outcome.UNFIRED_RULE:
+        print(
+            f"{options.until} is reached, but a fault rule never fired: correct the rule, or give it `optional = true`"
+        )
     else:
         for text in not_compared:
             say(text)

@@ -99,7 +99,7 @@ class Outcome(StrEnum):
     """How a migration or rollback run ended.
 
     REFUSED means that the goal is unreachable from the cluster's current state. DIFFERS means that the cluster behaves
-    differently than before the migration.
+    differently than before the migration. UNFIRED_RULE means that a rehearsal has passed without one of its faults.
     """
 
     REACHED = "reached"
@@ -107,6 +107,7 @@ class Outcome(StrEnum):
     NOT_APPROVED = "not-approved"
     REFUSED = "refused"
     DIFFERS = "differs"
+    UNFIRED_RULE = "unfired-rule"
 
 
 @dataclass
