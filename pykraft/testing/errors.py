@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError
@@ -29,6 +29,17 @@ class ControllerError(PykraftError):
 
 class ControllerEndedError(ControllerError):
     """A controller ended during a call."""
+
+
+class IncompleteSearchError(ControllerError):
+    """A request or an event that could have matched a search was dropped. `found` has the matches that are left."""
+
+    def __init__(self, message: str, found: list[Any]) -> None:
+        super().__init__(message, found)
+        self.found = found
+
+    def __str__(self) -> str:
+        return str(self.args[0])
 
 
 class WaitTimeoutError(ControllerError):

@@ -402,7 +402,7 @@ class Handle(SetUpCalls):
         """Return the requests of an API so far, or `since` a mark, oldest first.
 
         `error` selects those with this error anywhere in the response; `"any"` is any error, or no response. The other
-        options are as in `on`. Raises ControllerError if the journal has dropped such requests since the mark.
+        options are as in `on`. Raises ControllerError if the journal has dropped a request that could match.
         """
         match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
         return RequestSearch(self._state, match, since, error).so_far()
@@ -474,7 +474,7 @@ class Handle(SetUpCalls):
     ) -> list[dict[str, object]]:
         """Return the recorded events that have this name and these field values, optionally only `since` a mark.
 
-        `broker` is short for the field `broker_id`.
+        `broker` is short for the field `broker_id`. Raises ControllerError if an event that could match was dropped.
         """
         return EventSearch(self._state, event, since, fields).so_far()
 

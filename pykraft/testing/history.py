@@ -81,8 +81,8 @@ class Timeline:
 
     def __init__(self, history: History, emit: Emit | None = None) -> None:
         self.events: list[dict[str, object]] = []
-        self.last_dropped = 0
-        """The sequence number of the latest event that was discarded to stay within `EVENTS_KEPT_MAX`."""
+        self._last_dropped: dict[object, int] = {}
+        """For each name, the sequence number of the latest event that was discarded to stay within the limit."""
         self._history = history
         self._emit = emit
         self._watchers: list[Callable[[MetadataImage], None]] = []
@@ -94,7 +94,8 @@ class Timeline:
             self._history.last_event = entry.number = self._history.last_event + 1
             self.events.append(entry)
             if len(self.events) > EVENTS_KEPT_MAX:
-                self.last_dropped = _number(self.events.pop(0))
+                dropped = self.events.pop(0)
+                self._last_dropped[dropped["event"]] = _number(dropped)
             if self._emit is not None:
                 self._emit(event, **fields)
         self._history.changes.notify()
@@ -103,11 +104,15 @@ class Timeline:
         """Return the retained events whose sequence number is above `number`, oldest first."""
         return [each for each in self.events.copy() if _number(each) > number]
 
+    def has_dropped(self, event: str | None, after: int) -> bool:
+        """Return whether an event with this name (None for any) and a number above `after` was discarded."""
+        return any(event in (None, name) and number > after for name, number in self._last_dropped.copy().items())
+
     def clear(self) -> None:
         """Forget the events."""
         with self._history.lock:
             self.events.clear()
-            self.last_dropped = 0
+            self._last_dropped.clear()
 
     def commit(self, image: MetadataImage) -> None:
         """Call each watcher with a newly committed image. Runs in the controller's thread."""

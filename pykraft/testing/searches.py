@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import logging
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
@@ -20,11 +19,9 @@ from pykraft.journal.selection import ANY_ERROR, Selection
 from pykraft.protocol.api import api_name
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.server.events import EVENTS
-from pykraft.testing.errors import ControllerError, WaitTimeoutError
+from pykraft.testing.errors import IncompleteSearchError, WaitTimeoutError
 from pykraft.testing.history import FROM_THE_LOG, Mark
 from pykraft.testing.state import HandleState
-
-log = logging.getLogger(__name__)
 
 SEEN_SHOWN_MAX: Final = 20
 
@@ -48,10 +45,10 @@ class RequestSearch:
         """The number of the last request that needs no further check. All matches up to it are in `_found`."""
 
     def so_far(self) -> list[Request]:
-        """Return the matching requests. Raises ControllerError if the journal may have dropped some after `since`."""
+        """Return the matching requests. Raises IncompleteSearchError if the journal may have dropped one."""
         found = [each for each in self._journal.after(self._after) if self._matches(each)]
-        if self._journal.has_dropped(self._match.api, self._after):
-            _report_dropped(f"the journal has dropped older {self._api}requests", has_mark=self._has_mark)
+        if dropped := self._dropped():
+            raise _incomplete(dropped, found, has_mark=self._has_mark)
         return found
 
     def handled(self, count: int) -> list[Request]:
@@ -66,7 +63,12 @@ class RequestSearch:
         filters = [f"{name}={value!r}" for name, value in {**wanted, **match.fields}.items() if value is not None]
         subject = f"{self._api}{' '.join(filters)}".strip()
         seen = (self._summary(each) for each in self._journal.after(self._after))
-        return _timeout("request", subject, len(self._handled(count)), count, timeout_s, self._has_mark, seen)
+        error = _timeout("request", subject, len(self._handled(count)), count, timeout_s, self._has_mark, seen)
+        return WaitTimeoutError("; ".join(filter(None, [str(error), self._dropped()])))
+
+    def _dropped(self) -> str | None:
+        has_dropped = self._journal.has_dropped(self._match.api, self._after)
+        return f"the journal has dropped older {self._api}requests" if has_dropped else None
 
     @property
     def _api(self) -> str:
@@ -121,10 +123,11 @@ class EventSearch:
         self._fields = _event_fields(event, fields, voters)
 
     def so_far(self) -> list[dict[str, object]]:
-        """Return the matching events. Raises ControllerError if the timeline may have dropped some after `since`."""
-        if self._timeline.last_dropped > self._after:
-            _report_dropped("older events have been dropped", has_mark=self._has_mark)
-        return self._matches()
+        """Return the matching events. Raises IncompleteSearchError if the timeline may have dropped one."""
+        found = self._matches()
+        if dropped := self._dropped():
+            raise _incomplete(dropped, found, has_mark=self._has_mark)
+        return found
 
     def first(self, count: int) -> list[dict[str, object]]:
         """Return the first `count` matching events, or an empty list if there are fewer."""
@@ -143,11 +146,14 @@ class EventSearch:
             "event", " ".join(filters).strip(), len(self._matches()), count, timeout_s, self._has_mark, seen
         )
         reasons = (
-            f"; broker {each['broker_id']} was refused: {each['reason']}"
+            f"broker {each['broker_id']} was refused: {each['reason']}"
             for each in events
             if each["event"] == "broker_refused"
         )
-        return WaitTimeoutError(f"{error}{''.join(dict.fromkeys(reasons))}")
+        return WaitTimeoutError("; ".join(filter(None, [str(error), *dict.fromkeys(reasons), self._dropped()])))
+
+    def _dropped(self) -> str | None:
+        return "older events have been dropped" if self._timeline.has_dropped(self._name, self._after) else None
 
     def _matches(self) -> list[dict[str, object]]:
         return [
@@ -191,10 +197,14 @@ def _check_event_value(name: str, word: str, value: object, voters: frozenset[in
         raise FaultError(f"{word}={value!r}: give a whole number")
 
 
-def _report_dropped(what: str, *, has_mark: bool) -> None:
+def _incomplete(dropped: str, found: list[Any], *, has_mark: bool) -> IncompleteSearchError:
     if has_mark:
-        raise ControllerError(f"{what} since this mark, so the result would be incomplete: take a later mark")
-    log.warning("%s, so the result is incomplete: use since=mark()", what)
+        return IncompleteSearchError(
+            f"{dropped} since this mark, so the result would be incomplete: take a later mark", found
+        )
+    return IncompleteSearchError(
+        f"{dropped}, so the result would be incomplete: take a mark, and pass it as since", found
+    )
 
 
 def _timeout(

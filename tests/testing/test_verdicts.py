@@ -197,17 +197,27 @@ def test_a_broker_fenced_with_hold_stays_fenced_despite_other_heartbeat_rules(c,
     assert [each.response.is_fenced for each in delayed.requests] == [True, True]
 
 
-def test_querying_requests_raises_or_warns_if_the_journal_has_dropped_matching_ones(
-    c, simulated_brokers, monkeypatch, caplog
-):
+def test_a_search_raises_if_the_journal_has_dropped_a_request_that_could_match(c, simulated_brokers, monkeypatch):
     monkeypatch.setattr("pykraft.journal.journal.BYTES_KEPT_MAX", 1)
     m = c.mark()
     simulated_brokers(1)
     with pytest.raises(ControllerError, match="has dropped older BrokerRegistration requests since this mark"):
         c.requests("BrokerRegistration", since=m)
-    assert c.requests("BrokerRegistration") == []
-    assert "the result is incomplete" in caplog.text
-    assert c.requests("CreateTopics", since=m) == c.requests("BrokerRegistration", since=c.mark()) == []
+    for options in {"api": "BrokerRegistration"}, {"error": "any"}:
+        with pytest.raises(ControllerError, match="pass it as since"):
+            c.requests(**options)
+    with pytest.raises(ControllerError, match=r"no request.*has dropped older BrokerRegistration"):
+        c.wait_request("BrokerRegistration", timeout_s=0)
+    assert c.requests("CreateTopics") == c.requests("BrokerRegistration", since=c.mark()) == []
+
+
+def test_a_search_raises_if_an_event_of_its_name_was_dropped(c, simulated_brokers, monkeypatch):
+    monkeypatch.setattr("pykraft.testing.history.EVENTS_KEPT_MAX", 1)
+    simulated_brokers(1)
+    for name in "leader", None:
+        with pytest.raises(ControllerError, match="older events have been dropped"):
+            c.find_events(name)
+    assert c.find_events("broker_refused") == []
 
 
 # -- words -------------------------------------------------------------------------------------------------------

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Annotated, Any, Final, cast
+from functools import partial
+from typing import Annotated, Any, Final, TypeVar, cast
 
 import msgspec
 
@@ -19,7 +20,7 @@ from pykraft.journal.text import as_json
 from pykraft.log_tools.image_json import broker_to_json, image_to_json, topic_to_json
 from pykraft.log_tools.secrets import json_without_secrets
 from pykraft.server.events import EVENTS
-from pykraft.testing.errors import WaitTimeoutError
+from pykraft.testing.errors import IncompleteSearchError, WaitTimeoutError
 from pykraft.testing.handle import Handle
 from pykraft.testing.http import responses
 from pykraft.testing.http.lists import Item, Waiting, filters, selector
@@ -30,6 +31,8 @@ from pykraft.testing.http.rules import ERRORS
 REQUESTS_SHOWN_MAX: Final = 1_000
 SHOWN_BYTES_MAX: Final = 16 * 1024 * 1024
 """The size limit of a `GET /requests` response. The request that crosses the limit is still included."""
+
+T = TypeVar("T")
 
 OBSERVATIONS: Final = Routes("Requests, events and metadata")
 
@@ -70,12 +73,25 @@ def list_requests(handle: Handle, arguments: RequestFilters, given: Given) -> li
     if arguments.needed:
         with suppress(WaitTimeoutError):
             found = handle.wait_requests(count=arguments.needed, timeout_s=arguments.wait_s or 0, **options)
-    completed = [each for each in handle.requests(**options) if each.duration_s is not None]
+    completed = [each for each in _kept(partial(handle.requests, **options), arguments) if each.duration_s is not None]
     found = arguments.require(
         max(completed, found, key=len),  # A busy journal may have dropped some since the wait.
-        lambda: Counter(each.summary for each in handle.requests(since=arguments.since)),
+        lambda: Counter(each.summary for each in _kept(partial(handle.requests, since=arguments.since), arguments)),
     )
     return cast("list[responses.Request]", _latest(found))
+
+
+def _kept(search: Callable[[], list[T]], arguments: Since) -> list[T]:
+    """Return the result of a search. Without a mark, a route lists the latest matches, so older ones may be missing.
+
+    An empty list would claim that nothing has matched. It is therefore refused, unless the route goes on to wait.
+    """
+    try:
+        return search()
+    except IncompleteSearchError as error:
+        if arguments.since is None and (error.found or arguments.needed):
+            return error.found
+        raise
 
 
 def _latest(requests: Sequence[Request]) -> list[msgspec.Raw]:
@@ -101,12 +117,14 @@ def list_events(handle: Handle, arguments: EventFilters, given: Given) -> list[r
     """
     fields: Json = {name: value_from_text(given[name]) for name in given if name not in Since.__struct_fields__}
     fields |= {"event": arguments.event, "since": arguments.since}
-    found = handle.find_events(**fields)  # Validates the names of the event and its fields.
+    search = partial(_kept, partial(handle.find_events, **fields), arguments)
+    found = search()  # Validates the names of the event and its fields.
     if len(found) < arguments.needed:
         with suppress(WaitTimeoutError):
             handle.wait_events(count=arguments.needed, timeout_s=arguments.wait_s or 0, **fields)
-        found = handle.find_events(**fields)
-    return cast("list[responses.Event]", arguments.require(found, lambda: handle.find_events(since=arguments.since)))
+        found = search()
+    instead = partial(_kept, partial(handle.find_events, since=arguments.since), arguments)
+    return cast("list[responses.Event]", arguments.require(found, instead))
 
 
 @OBSERVATIONS.add("GET /brokers", example={"id": 2, "fenced": False, "wait_s": 10}, arguments=filters(responses.Broker))

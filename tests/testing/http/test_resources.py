@@ -258,3 +258,16 @@ async def test_the_controller_keeps_serving_brokers_after_its_http_server_crashe
     await nursery.start(broker.serve)
     await trio.to_thread.run_sync(broker.wait_unfenced, TIMEOUT_S)
     assert "RuntimeError: a bug in a diagnostic" in caplog.text
+
+
+@pytest.mark.integration
+async def test_a_full_journal_lists_the_latest_requests_but_never_claims_that_there_was_none(c, nursery, monkeypatch):
+    monkeypatch.setattr("pykraft.journal.journal.BYTES_KEPT_MAX", 1)
+    await nursery.start(c.broker(2).serve)
+    with pytest.raises(ControlRequestError, match="has dropped older BrokerRegistration requests"):
+        await c.ask("GET", "/requests?api=BrokerRegistration")
+    monkeypatch.undo()
+    await nursery.start(c.broker(3).serve)
+    for query in "&wait_s=10", "":
+        [latest] = await c.ask("GET", f"/requests?api=BrokerRegistration{query}")
+        assert latest["request"]["brokerId"] == 3
