@@ -1,4 +1,4 @@
-"""Collects `kafka_problem_avoided` events for pytest's summary.
+"""Collects `kafka_problem_avoided` events for pytest's summary, and the losses among them that fail a test.
 
 They mark where Kafka's controller would have had a problem that pykraft avoids. This module imports nothing heavy.
 """
@@ -6,17 +6,41 @@ They mark where Kafka's controller would have had a problem that pykraft avoids.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
 
 from pykraft.common.wording import some
 
 _noted: dict[str, str] = {}
+_losses: dict[str, str] = {}
+_watched: list[Path] = []
 
 
-def note(fields: Mapping[str, object]) -> None:
+def note(fields: Mapping[str, object], data_directory: Path) -> None:
     """Record a `kafka_problem_avoided` event, unless its kind of problem is already recorded. Thread-safe."""
-    text = f"{fields['subject']}: under Kafka's controller, {fields['consequence']}"
-    _noted.setdefault(str(fields["problem"]), text)
+    from pykraft.controller.migration_differences import Difference
+
+    problem, text = str(fields["problem"]), f"{fields['subject']}: under Kafka's controller, {fields['consequence']}"
+    _noted.setdefault(problem, text)
+    is_loss = any(each.label == problem and each.value.is_loss for each in Difference)
+    if is_loss and any(data_directory.is_relative_to(folder) for folder in _watched.copy()):
+        _losses.setdefault(problem, text)
+
+
+@contextmanager
+def watching_for_losses(folder: Path) -> Iterator[None]:
+    """Record for `take_losses` the losses that the controllers with their data in `folder` avoid during the block."""
+    _watched.append(folder)
+    try:
+        yield
+    finally:
+        _watched.remove(folder)
+
+
+def take_losses() -> list[str]:
+    """Return and clear the descriptions of the recorded losses."""
+    return [f"{problem}: {_losses.pop(problem)}" for problem in list(_losses)]
 
 
 def take() -> dict[str, str]:

@@ -267,7 +267,7 @@ class ControllerThread:
         if event == "migration_state":
             self._run.migration_state = str(fields["state"])
         elif event == "kafka_problem_avoided":
-            avoided_problems.note(fields)
+            avoided_problems.note(fields, self.data_directory)
         with self.state.history.lock:  # No mark falls between these steps.
             if event == "leader":
                 self._run.led_epoch = int(str(fields["epoch"]))

@@ -26,7 +26,7 @@ import logging
 import os
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
@@ -317,12 +317,9 @@ def kafka_migration(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Generator[KafkaMigration, None, None]:
     """ZooKeeper and ZooKeeper-mode brokers: `.advance("dual-write")`, `.rollback()`, `.controller`, `.broker(id)`."""
-    _fail_unless(require_host)
-    from pykraft.testing import kafka_migration as start
-
     with _own_directory(tmp_path_factory, "migration") as directory:
-        options: dict[str, Any] = {"folder": directory, **_marked(request, "kafka_migration")}
-        with _logs(), _skips_without_kafka(), start(**options) as migration:
+        options = _marked(request, "kafka_migration")
+        with _logs(), _skips_without_kafka(), _migration(directory, **options) as migration:
             yield migration
 
 
@@ -337,14 +334,23 @@ def kafka_migration_factory(
     with _logs(), ExitStack() as stack:
 
         def start(**options: Any) -> KafkaMigration:
-            _fail_unless(require_host)
-            from pykraft.testing import kafka_migration
-
-            options.setdefault("folder", stack.enter_context(_own_directory(tmp_path_factory, "migration")))
+            directory = stack.enter_context(_own_directory(tmp_path_factory, "migration"))
             with _skips_without_kafka():
-                return stack.enter_context(kafka_migration(**options))
+                return stack.enter_context(_migration(directory, **options))
 
         yield start
+
+
+@contextmanager
+def _migration(own_directory: Path, /, folder: Path | str | None = None, **options: Any) -> Iterator[KafkaMigration]:
+    """Start a fixture's cluster. Unless the options state `like_kafka`, a loss that pykraft avoids fails the test."""
+    _fail_unless(require_host)
+    from pykraft.testing import kafka_migration
+
+    directory = own_directory if folder is None else Path(folder).absolute()
+    watching = nullcontext() if "like_kafka" in options else avoided_problems.watching_for_losses(directory)
+    with watching, kafka_migration(folder=directory, **options) as migration:
+        yield migration
 
 
 @contextmanager
@@ -492,11 +498,28 @@ def pytest_runtest_call() -> Iterator[None]:
         watching.end_call()
 
 
+@pytest.hookimpl(trylast=True, specname="pytest_runtest_call")
+def pytest_runtest_call_passed() -> None:
+    """Fail a test that may have passed only because pykraft has spared it a loss."""
+    _fail_for_avoided_losses()
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown() -> None:
     """Remove the test's fault rules from shared controllers; a rule that never fired fails the test."""
     if watching := _loaded():
         watching.end_test()
+    _fail_for_avoided_losses()
+
+
+def _fail_for_avoided_losses() -> None:
+    if losses := avoided_problems.take_losses():
+        advice = (
+            "If you will migrate with Kafka's controller, give like_kafka=True to see the loss. If this test is about"
+            " pykraft's controller, give like_kafka=False."
+        )
+        lines = ["pykraft has spared this test a loss that Kafka's controller would have caused:", *losses, advice]
+        pytest.fail("\n".join(map(one_line, lines)), pytrace=False)
 
 
 @pytest.hookimpl(hookwrapper=True, specname="pytest_runtest_teardown")
@@ -552,6 +575,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     report: pytest.TestReport = outcome.get_result()
     if call.excinfo is not None and isinstance(call.excinfo.value, pytest.xfail.Exception):
         vars(report)[_CALLED_XFAIL] = True
+    if not report.passed:
+        avoided_problems.take_losses()  # A test that has not passed needs no second verdict.
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.when == "call" and not report.skipped and any(mark.name in _FIXTURES for mark in item.own_markers):

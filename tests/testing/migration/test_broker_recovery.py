@@ -12,7 +12,9 @@ until = partial(waiting.until, deadline_s=TIMEOUT_S)
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, controller_settings={"request.timeout.ms": 1000}),
+    pytest.mark.kafka_migration(
+        simulated=True, like_kafka=False, topics={"orders": 1}, controller_settings={"request.timeout.ms": 1000}
+    ),
 ]
 
 

@@ -30,7 +30,7 @@ FREQUENT_SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "1000"}
 
 @pytest.mark.integration
 @pytest.mark.parametrize("elections", [0, 1], ids=["backup-of-the-same-epoch", "backup-of-the-epoch-before"])
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_a_log_restored_from_a_backup_is_refused_until_the_operator_accepts_data_loss(
     kafka_migration, tmp_path, elections
 ):
@@ -64,7 +64,7 @@ def test_a_log_restored_from_a_backup_is_refused_until_the_operator_accepts_data
 
 @pytest.mark.integration
 @pytest.mark.parametrize("is_older", [False, True])
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_dual_write_resumes_after_the_metadata_log_is_rebuilt_with_log_recover(kafka_migration, tmp_path, is_older):
     m, c = kafka_migration, kafka_migration.controller
     m.advance("dual-write")
@@ -95,7 +95,7 @@ def test_dual_write_resumes_after_the_metadata_log_is_rebuilt_with_log_recover(k
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 @pytest.mark.parametrize("is_restored", [True, False], ids=["backup", "newest-log"])
 def test_an_interrupted_zookeeper_sync_can_be_resumed_by_the_newest_log_but_not_by_a_backup(
     kafka_migration, tmp_path, is_restored
@@ -134,13 +134,13 @@ def test_an_interrupted_zookeeper_sync_can_be_resumed_by_the_newest_log_but_not_
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_a_restored_backup_stays_refused_across_restarts_until_the_newest_log_is_put_back(kafka_migration, tmp_path):
     refuse_then_bring_the_newest_directories(kafka_migration, tmp_path)
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_a_rollback_after_restoring_a_backup_keeps_newer_topics_and_deletes_the_refusal_znode(
     kafka_migration, tmp_path
 ):
@@ -157,7 +157,7 @@ def test_a_rollback_after_restoring_a_backup_keeps_newer_topics_and_deletes_the_
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_dual_write_is_blocked_if_the_znode_that_lists_outdated_logs_is_corrupt(kafka_migration, tmp_path):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
@@ -173,7 +173,7 @@ def test_dual_write_is_blocked_if_the_znode_that_lists_outdated_logs_is_corrupt(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("elections", [1, 4], ids=["in-the-epoch-of-the-claim", "in-an-earlier-epoch"])
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_after_data_loss_is_accepted_a_restored_backup_resumes_dual_write_across_restarts(
     kafka_migration, tmp_path, elections
 ):
@@ -187,7 +187,7 @@ def test_after_data_loss_is_accepted_a_restored_backup_resumes_dual_write_across
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_a_restored_log_is_refused_even_after_growing_past_zookeepers_offset_and_a_restart(kafka_migration, tmp_path):
     m, c = kafka_migration, kafka_migration.controller
     restore_a_backup(m, tmp_path)
@@ -207,7 +207,7 @@ def grow(m):
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_a_data_directory_from_a_rolled_back_migration_attempt_is_refused(kafka_migration, tmp_path):
     m = kafka_migration
     m.advance("dual-write")
@@ -222,7 +222,7 @@ def test_a_data_directory_from_a_rolled_back_migration_attempt_is_refused(kafka_
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
 def test_the_original_data_directory_is_refused_after_a_backup_was_accepted_in_its_place(kafka_migration, tmp_path):
     m = kafka_migration
     m.advance("dual-write")
@@ -245,7 +245,9 @@ def test_the_original_data_directory_is_refused_after_a_backup_was_accepted_in_i
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, controller_settings=FREQUENT_SNAPSHOTS)
+@pytest.mark.kafka_migration(
+    simulated=True, like_kafka=False, topics={"orders": 1}, controller_settings=FREQUENT_SNAPSHOTS
+)
 def test_dual_write_resumes_after_retention_has_deleted_the_start_of_the_log(kafka_migration):
     m = kafka_migration
     m.advance("dual-write")
@@ -263,6 +265,7 @@ def test_dual_write_resumes_after_retention_has_deleted_the_start_of_the_log(kaf
 @pytest.mark.integration
 @pytest.mark.kafka_migration(
     simulated=True,
+    like_kafka=False,
     topics={"orders": 1},
     controllers=3,
     controller_settings={"controller.quorum.fetch.timeout.ms": 5_000},

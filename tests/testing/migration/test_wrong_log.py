@@ -31,10 +31,14 @@ from tests.testing.migration.backups import (
 )
 from tests.testing.migration.twins import TIMEOUT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1}),
+]
 OTHER_ID = "QW5vdGhlckNsdXN0ZXJJZA"
 WITH_SNAPSHOTS = pytest.mark.kafka_migration(
     simulated=True,
+    like_kafka=False,
     topics={"orders": 1},
     controller_settings={"metadata.log.max.record.bytes.between.snapshots": "1000"},
 )

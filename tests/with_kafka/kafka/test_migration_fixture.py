@@ -118,7 +118,7 @@ def test_a_broker_can_be_added_and_upgraded_in_dual_write_and_replaced_after_fin
         assert (registered.rack, len(registered.directories), leftover.exists()) == ("moved", 2, False)
 
 
-@pytest.mark.kafka_migration(topics={"orders": 1}, brokers=1)
+@pytest.mark.kafka_migration(topics={"orders": 1}, brokers=1, like_kafka=False)
 def test_a_metadata_log_restored_from_a_stale_backup_is_still_refused_after_a_restart(kafka_migration, tmp_path):
     backups.refuse_then_bring_the_newest_directories(kafka_migration, tmp_path)
 
