@@ -27,11 +27,11 @@ def is_secret_config(resource_type: int, name: str) -> bool:
     if resource_type == ResourceType.BROKER:
         return broker_config_type(name).is_sensitive
     # The name of a logger can be any text, and its value is a log level.
-    return resource_type != ResourceType.BROKER_LOGGER and name not in _defined_configs().get(resource_type, ())
+    return resource_type != ResourceType.BROKER_LOGGER and name not in defined_configs().get(resource_type, ())
 
 
 @cache
-def _defined_configs() -> dict[int, set[str]]:
+def defined_configs() -> dict[int, set[str]]:
     """Return the topic, group and client metrics config names of all releases, by resource type.
 
     These configs are not secret.

@@ -1,63 +1,70 @@
 """Removes names and addresses from requests and responses, so that a journal can be shared.
 
-Each name gets the same pseudonym everywhere. Ids, numbers and Kafka-defined terms are kept, because they are needed for
-diagnosis. Byte fields are zeroed, and the text of error messages is removed.
+Each name gets the same pseudonym everywhere. Ids, numeric config values and Kafka's own terms are kept, because they
+are needed for diagnosis. Byte fields are zeroed, and every other text is replaced.
 """
 
 from __future__ import annotations
 
-import re
+from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 
+from pykraft.controller.authorizer import AclResourceType
+from pykraft.image.model import ResourceType
+from pykraft.journal.kafka_terms import is_term
 from pykraft.journal.request import Request, decode_response_to_with_version
 from pykraft.log_tools.anonymise import Names
-from pykraft.log_tools.public_values import HARMLESS
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request, encode_request, encode_response
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
-from pykraft.transport import broker_of
+from pykraft.transport import KafkaRequest, broker_of
 
-_KAFKAS_WORDS: Final = frozenset(
-    {
-        "client_software_name",
-        "client_software_version",
-        "cluster_id",
-        "configuration_keys",
-        "entity_type",
-        "feature",
-        "group_state",
-        "group_type",
-        "key",
-        "listener",
-        "mechanism",
-        "mechanisms",
-        "principal_type",
-        "protocol_type",
-    }
-)
-"""The text fields that hold Kafka's own terms, and so need no pseudonym."""
-_STRUCTS_WITH_KAFKA_NAMES: Final = re.compile(r"Feature|Config|Listener|Endpoint")
-"""Matches the structs whose `name` field holds a Kafka term, such as a config key, and needs no pseudonym."""
-_TOPICS: Final = frozenset({"name", "topic", "topic_name", "topic_names", "resource_name", "resource_name_filter"})
-_PRINCIPALS: Final = frozenset({"principal", "principal_filter"})
-_TOPIC: Final = 2
-"""The resource type of a topic."""
+LOOKAHEAD_REQUESTS: Final = 1_000
+"""How far ahead a request is sought which proves that a number in a client id is a node's id, and not a name."""
+_ONLY_FROM_NODES: Final = frozenset({
+    ApiKey.ALLOCATE_PRODUCER_IDS, ApiKey.ALTER_PARTITION, ApiKey.ASSIGN_REPLICAS_TO_DIRS, ApiKey.BROKER_HEARTBEAT,
+    ApiKey.BROKER_REGISTRATION, ApiKey.CONTROLLED_SHUTDOWN, ApiKey.CONTROLLER_REGISTRATION, ApiKey.ENVELOPE,
+    ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA, ApiKey.UPDATE_METADATA,
+})  # fmt: skip
+_KINDS: Final = {
+    field: kind
+    for kind, fields in {
+        "topic": "name topic topic_name topic_names subscribed_topic_names source_topics sink_topic",
+        "user": "UserName.name ScramCredentialDeletion.name ScramCredentialUpsertion.name principal_name",
+        "listener": "Listener.name LeaderEndpoint.name",
+        "instance": "group_instance_id",
+        "member": "leader",
+        "group": "groups groups_names",
+        "transactional": "v3_and_below_transactional_id",
+    }.items()
+    for field in fields.split()
+}
+"""The kind of the pseudonyms of a field, unless that is the first word of the field's name."""
+_KEY_KINDS: Final = {0: "group", 1: "transactional"}
+_ACL_KINDS: Final[dict[int, str]] = {
+    AclResourceType.TOPIC: "topic",
+    AclResourceType.GROUP: "group",
+    AclResourceType.TRANSACTIONAL_ID: "transactional",
+}
+_CONFIG_KINDS: Final[dict[int, str]] = {ResourceType.TOPIC: "topic", ResourceType.GROUP: "group"}
 
 
 def anonymised(requests: Iterable[Request]) -> Iterator[Request]:
     """Yield the requests with pseudonyms for names and hosts. Frames that cannot be decoded are zeroed."""
     names = _Names()
-    for request in requests:
+    for request in _looking_ahead(requests, names.node_clients):
         sent = request.sent
-        host, colon, port = sent.peer.rpartition(":")
+        host, colon, port = sent.peer.rpartition(":") if ":" in sent.peer else (sent.peer, "", "")
         peer = f"{names.given.of('host', host)}{colon}{port}"
         faults = ["a rule"] * len(sent.faults)
         yield Request(
-            msgspec.structs.replace(sent, frame=names.request(sent.frame), peer=peer, faults=faults),
+            KafkaRequest(names.request(sent.frame), peer, sent.is_incoming, sent.broker_id, sent.error, faults),
             request.time_ms,
             None if request.answer is None else names.answer(request, request.answer),
             request.duration_s,
@@ -68,17 +75,38 @@ def anonymised(requests: Iterable[Request]) -> Iterator[Request]:
         )
 
 
+def _looking_ahead(requests: Iterable[Request], node_clients: set[str | None]) -> Iterator[Request]:
+    """Yield the requests with a delay, and meanwhile add the client ids of Kafka's nodes to `node_clients`."""
+    waiting = deque[Request]()
+    for request in requests:
+        with suppress(ProtocolError):
+            header = request.header
+            is_node = header.request_api_key in _ONLY_FROM_NODES or not (header.client_id or "").isdecimal()
+            if is_node and broker_of(header.client_id) is not None:
+                node_clients.add(header.client_id)
+        waiting.append(request)
+        if len(waiting) > LOOKAHEAD_REQUESTS:
+            yield waiting.popleft()
+    yield from waiting
+
+
 class _Names:
     """Replaces the names in request and response frames with pseudonyms. The attribute `given` stores the mapping."""
 
     def __init__(self) -> None:
         self.given = Names()
+        self.node_clients: set[str | None] = set()
+        self._key_kind = "key"
+        """What the keys of the latest FindCoordinator are. Its response does not say that."""
 
     def request(self, frame: bytes) -> bytes:
         try:
             header, _, body = decode_request(frame)
-            if header.client_id and broker_of(header.client_id) is None:
+            if header.client_id and header.client_id not in self.node_clients:
                 header.client_id = self.given.of("client", header.client_id)
+            if header.request_api_key == ApiKey.FIND_COORDINATOR:
+                self._key_kind = _KEY_KINDS.get(getattr(body, "key_type", 0), "key")
+            header.unknown_tagged_fields = ()
             return encode_request(header, self._struct(body))
         except ProtocolError:
             return bytes(len(frame))
@@ -91,7 +119,7 @@ class _Names:
         except ProtocolError:
             return bytes(len(frame))
 
-    def _struct(self, struct: Any, resource_type: int = _TOPIC) -> Any:
+    def _struct(self, struct: Any, resource_type: int = ResourceType.TOPIC) -> Any:
         """Return a copy of a struct with pseudonyms, and without unknown tagged fields, which could hold any name.
 
         `resource_type` is inherited from the enclosing struct, and is needed to anonymise config values.
@@ -111,23 +139,38 @@ class _Names:
         if isinstance(value, AnyStruct):
             return self._struct(value, resource_type)
         if value and name == "value" and isinstance(value, str) and hasattr(struct, "name"):
+            if struct.name == "listener.security.protocol.map":
+                return self.given.of("value", value)
             return self.given.config_value(resource_type, struct.name, value)
         if isinstance(value, str):
             return self._text(struct, name, value)
         return self.request(value) if name == "request_data" else bytes(len(value))
 
     def _text(self, struct: Any, name: str, text: str) -> str:
-        kind = type(struct).__name__
-        if text in ("", "*") or name in _KAFKAS_WORDS or (name == "name" and _STRUCTS_WITH_KAFKA_NAMES.search(kind)):
+        if text in ("", "*") or is_term(type(struct).__name__, name, text):
             return text
+        if name in ("principal", "principal_filter"):
+            return self.given.principal(text) if text.startswith("User:") else self.given.of("principal", text)
+        kind = self._kind(struct, name)
+        if kind == "broker" and text.isdecimal():
+            return text
+        return self.given.topic(text) if kind == "topic" else self.given.of(kind, text)
+
+    def _kind(self, struct: Any, name: str) -> str:
+        """Return what a field names, so that a name gets the same pseudonym in all messages."""
+        struct_name = type(struct).__name__
         if "host" in name:
-            return self.given.of("host", text)
-        if name in _PRINCIPALS:
-            return self.given.principal(text)
+            return "host"
         if name in ("entity_name", "match"):
-            return self.given.of(struct.entity_type, text)
-        if "Scram" in kind or kind == "UserName":
-            return self.given.of("user", text)
-        if name in _TOPICS and getattr(struct, "resource_type", _TOPIC) == _TOPIC:
-            return self.given.topic(text)
-        return text if HARMLESS.fullmatch(text) else self.given.of(name.partition("_")[0], text)
+            return {"user": "user", "client-id": "client", "ip": "host"}.get(struct.entity_type, "entity")
+        if name in ("key", "coordinator_keys") and "Coordinator" in struct_name:
+            return self._key_kind
+        if name.startswith("resource_name"):
+            resource_type = getattr(struct, "resource_type_filter", None) or getattr(struct, "resource_type", 0)
+            if "Acl" in struct_name:
+                return _ACL_KINDS.get(resource_type, "resource")
+            is_broker = resource_type in (ResourceType.BROKER, ResourceType.BROKER_LOGGER)
+            return "broker" if is_broker else _CONFIG_KINDS.get(resource_type, "resource")
+        if name == "name" and "Config" in struct_name:
+            return "config"
+        return _KINDS.get(f"{struct_name}.{name}") or _KINDS.get(name) or name.partition("_")[0]

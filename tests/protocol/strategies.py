@@ -62,6 +62,21 @@ def filled(cls: type[AnyStruct], version: int) -> AnyStruct:
     return cls(**values)
 
 
+def marked(cls: type[AnyStruct], version: int, marker: str, resource_type: int) -> AnyStruct:
+    """A `filled` struct with the marker in every text and byte field, at any depth."""
+    values = {}
+    for field in (each for each in layout(cls) if version in each.versions):
+        value = _filled(field._replace(is_array=False), version)
+        if field.struct is not None:
+            value = marked(field.struct, version, marker, resource_type)
+        elif field.kind in ("string", "bytes", "records"):
+            value = marker if field.kind == "string" else marker.encode()
+        elif field.attr.startswith("resource_type"):
+            value = resource_type
+        values[field.attr] = [value] if field.is_array else value
+    return cls(**values)
+
+
 def _filled(field: Field, version: int) -> Any:
     if field.is_array:
         return [_filled(field._replace(is_array=False), version)]
