@@ -48,7 +48,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.epilog = (
         "examples:\n"
         "  pykraft record --listen 127.0.0.1:9193 --to 127.0.0.1:9093 --journal kafka.journal\n"
-        "  pykraft record --listen :9191 --to c1:9093 --listen :9192 --to c2:9093 --journal quorum.journal\n"
+        "  pykraft record --listen 127.0.0.1:9191 --to c1:9093 --listen 127.0.0.1:9192 --to c2:9093\n"
         "Without --journal the requests are printed."
     )
     option = parser.add_argument

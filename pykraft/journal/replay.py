@@ -24,10 +24,12 @@ from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct, Struct
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.describe_cluster_response import DescribeClusterResponseData
+from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
+from pykraft.raft.requests import describe_quorum
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import FrameError, FrameStream, connect, open_stream
 
@@ -171,6 +173,18 @@ class Replay:
                     return (await connection.ask(request, 1, DescribeClusterResponseData)).cluster_id or None
             except (FrameError, ProtocolError, trio.BrokenResourceError, trio.TooSlowError):
                 return None
+
+    async def observers(self) -> list[int]:
+        """Return the brokers and other observers that fetch from the controller, as far as it tells. Raises OSError."""
+        async with connect(*self._address, CLIENT_ID, security=self._security) as connection:
+            try:
+                with trio.fail_after(ANSWER_TIMEOUT_S):
+                    response = await connection.ask(describe_quorum(), 0, DescribeQuorumResponseData)
+            except (FrameError, ProtocolError, trio.BrokenResourceError, trio.TooSlowError):
+                return []
+        return sorted(
+            each.replica_id for topic in response.topics for part in topic.partitions for each in part.observers
+        )
 
     async def send(self, request: Request) -> Replayed | None:
         """Send a recorded request and compare the responses. Return None for a request that is skipped.

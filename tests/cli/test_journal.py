@@ -113,6 +113,16 @@ def test_diff_exits_1_only_if_the_journals_differ(journal: Path, capsys: pytest.
     assert found[1] == f"  only in {journal}"
 
 
+@pytest.mark.integration
+def test_replay_changes_a_cluster_with_brokers_only_on_request(journal: Path) -> None:
+    with pykraft.testing.cluster(1) as c:
+        command = ["journal", "replay", "--to", c.leader.address, str(journal)]
+        before = len(c.requests("BrokerRegistration"))
+        assert (main(command), len(c.requests("BrokerRegistration"))) == (2, before)
+        assert main([*command, "--allow-brokers"]) != 2
+        assert len(c.requests("BrokerRegistration")) > before
+
+
 def test_replay_reports_responses_that_differ_from_the_journal(
     journal: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -9,6 +9,7 @@ import msgspec
 from pykraft.cli.common import (
     CHECK_FAILED,
     DONE,
+    UsageError,
     client_security,
     command_config_option,
     host_port,
@@ -18,13 +19,14 @@ from pykraft.cli.common import (
 from pykraft.cli.journal.common import filter_options, ignore_option, journal_argument, opened, print_fields, requests
 from pykraft.journal.replay import Replay
 from pykraft.journal.text import one_line, sender, utc
+from pykraft.log_tools.formatting import brokers_text
 
 
 def add_replay(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `pykraft journal replay`."""
     parser.description = (
         "Send the recorded requests of brokers and clients to another controller, in order per connection, and print"
-        " where its responses differ. Use a new, disposable controller: the requests change its metadata. Broker"
+        " where its responses differ. The requests change its metadata, so one with brokers is refused. Broker"
         " epochs, topic ids and the cluster id are translated to those of that controller. Authentication, election"
         " and snapshot requests are skipped, and redacted passwords stay redacted."
     )
@@ -36,6 +38,11 @@ def add_replay(parser: argparse.ArgumentParser) -> None:
     journal_argument(parser)
     parser.add_argument(
         "--to", required=True, type=host_port, metavar="HOST:PORT", help="the controller to send the requests to"
+    )
+    parser.add_argument(
+        "--allow-brokers",
+        action="store_true",
+        help="replay even if brokers use that controller; the recorded requests can delete their topics",
     )
     command_config_option(parser)
     filter_options(parser)
@@ -51,6 +58,11 @@ async def run_replay(options: argparse.Namespace) -> int:
     host, port = options.to
     journal = opened(requests(options.file, options))
     async with Replay(host, port, ignored=options.ignore, security=client_security(options)) as replay:
+        if not options.allow_brokers and (nodes := await replay.observers()):
+            raise UsageError(
+                f"the controller at {host}:{port} is in use by {brokers_text(nodes)}, and the recorded requests can"
+                " delete topics: start a new controller, or give --allow-brokers if its cluster is disposable"
+            )
         for request in journal:
             replayed = await replay.send(request)
             if replayed is None:
