@@ -23,7 +23,7 @@ from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, say
 from pykraft.cli.signals import until_signal
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line
-from pykraft.common.written_files import write_whole
+from pykraft.common.written_files import write_private, write_whole
 from pykraft.testing.chaos.application import Application
 from pykraft.testing.chaos.cluster_faults import SEEDS_DRAWN
 from pykraft.testing.chaos.input_template import input_template
@@ -122,7 +122,7 @@ class _Runs:
         try:
             view = faults_of(cluster).clients_view()
             assert view is not None
-            write_whole(self._options.html, exported_clients(view).encode())
+            write_private(self._options.html, exported_clients(view).encode())
         except Exception as error:  # No error in the page may cost the verdict.
             self.has_no_page = True
             say(one_line(f"pykraft chaos: {self._options.html} was not written: {error!r}"))

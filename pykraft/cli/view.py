@@ -12,7 +12,7 @@ import trio
 from pykraft.cli.common import DONE, host_port, say
 from pykraft.cli.signals import until_signal
 from pykraft.common.progress import Bar
-from pykraft.common.written_files import write_whole
+from pykraft.common.written_files import write_private
 from pykraft.server.event_loop import favour_event_loop
 from pykraft.ui import export
 from pykraft.ui.page import Page
@@ -26,8 +26,8 @@ def view_options(parser: argparse.ArgumentParser) -> None:
         type=host_port,
         default=("127.0.0.1", 0),
         metavar="HOST:PORT",
-        help="address to serve the page on; port 0 picks a free port (default: 127.0.0.1:0). If other machines can"
-        " reach the address, the link contains an access token",
+        help="address to serve the page on; port 0 picks a free port (default: 127.0.0.1:0). The link contains an"
+        " access token",
     )
     parser.add_argument("--no-browser", action="store_true", help="print the link without opening a browser")
     parser.add_argument(
@@ -47,7 +47,7 @@ def export_page(path: Path, page: export.Exportable[Any], size: int, unit: str) 
     with Bar("write") as bar:
         text = export.exported(page, bar)
     try:
-        write_whole(path, text.encode())
+        write_private(path, text.encode())
     except BrokenPipeError:  # The reader of /dev/stdout has all that it wants.
         return DONE
     say(f"{path} has the latest {min(size, export.STEPS_MAX):,} of {size:,} {unit}")

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import check_security_files, image_options, image_reader, zookeeper, zookeeper_option
@@ -17,7 +18,7 @@ from pykraft.common.terminal import one_line
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
-from pykraft.migration.znode_secrets import znode_text
+from pykraft.migration.znode_secrets import without_secrets, znode_text
 from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.zk_comparison import Compare, UnknownSecrets, missing_operations, overwritten_values
 from pykraft.zookeeper import paths
@@ -43,7 +44,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _add_dump(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Print one JSON object per znode: `path`, `version`, `ephemeral`, the `kind` of data under Kafka's name, and"
-        " the decoded `value`. A znode that cannot be read or decoded has `error` instead. Secrets are not redacted."
+        " the decoded `value`. A znode that cannot be read or decoded has `error` instead. Secrets are printed as"
+        " [hidden]."
     )
     parser.epilog = (
         "example: pykraft zk dump --zookeeper localhost:2181 --path /brokers/topics | jq -c .value\n"
@@ -54,8 +56,8 @@ def _add_dump(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--raw",
         action="store_true",
-        help="print one JSON object that maps each path to its data in base64, version and ACL; the input of"
-        " `pykraft migration rehearse --dump`",
+        help="print one JSON object that maps each path to its data in base64, version and ACL, with all secrets; the"
+        " input of `pykraft migration rehearse --dump`",
     )
     json_option(parser, argparse.SUPPRESS)
     parser.set_defaults(func=only_prints(in_trio(run_dump)))
@@ -77,7 +79,7 @@ async def run_dump(options: argparse.Namespace) -> int:
             )
         return CHECK_FAILED if denied else DONE
     for path, node in sorted(tree.items()):
-        _print_json(typed_line(path, node))
+        _print_json(typed_line(path, replace(node, data=node.data and without_secrets(path, node.data))))
     for path, code in sorted(denied.items()):
         _print_json({"path": path, "error": f"ZooKeeper returned {code.name}", "format": FORMAT})
     return DONE

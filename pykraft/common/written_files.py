@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import errno
+import os
+import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -37,3 +39,21 @@ def write_whole(path: Path, data: bytes, mode: str = "wb", opener: Callable[[str
             if path.is_file():  # Not a device or a pipe.
                 path.resolve().unlink()
         raise
+
+
+def write_private(path: Path, data: bytes) -> None:
+    """Write a whole file that only its owner can read, even if it replaces a public one. Raises OSError."""
+    write_whole(path, data, opener=_open_for_owner)
+
+
+def _open_for_owner(path: str, flags: int) -> int:
+    descriptor = os.open(path, flags & ~os.O_TRUNC, 0o600)
+    try:
+        if stat.S_ISREG(os.fstat(descriptor).st_mode):
+            os.fchmod(descriptor, 0o600)
+            os.ftruncate(descriptor, 0)
+    except OSError as error:
+        os.close(descriptor)
+        error.filename = path
+        raise
+    return descriptor

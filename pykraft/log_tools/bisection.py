@@ -10,13 +10,12 @@ from typing import Final, NamedTuple
 
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.compiled_json import base64_text
 from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.keyframes import copied_image
 from pykraft.log_tools.reader import LoggedBatch, NotALogError, Progress, StoredLog, decoded
 from pykraft.log_tools.record_text import type_name
-from pykraft.log_tools.secrets import record_without_secrets
+from pykraft.log_tools.secrets import HIDDEN_BASE64, record_without_secrets
 from pykraft.protocol.jsonconv import to_json
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
@@ -218,5 +217,5 @@ def _describe(images: Images, offset: int) -> Found:
     message, version = decode_record(values[offset - header.base_offset])
     topic = images.at(offset - 1).topics_by_id.get(getattr(message, "topic_id", b""))
     name = message.name if isinstance(message, TopicRecord) else None if topic is None else topic.name
-    data = json_text(to_json(record_without_secrets(message), version)).replace(base64_text(HIDDEN.encode()), HIDDEN)
+    data = json_text(to_json(record_without_secrets(message), version)).replace(HIDDEN_BASE64, HIDDEN)
     return Found(offset, header.max_timestamp_ms, name, f"{type_name(type(message).__name__)} {data}")

@@ -37,6 +37,7 @@ from pykraft.log.segment import segment_name
 from pykraft.log_tools.anonymise import Names, drop_unknown_fields
 from pykraft.log_tools.reader import Checkpoint, NotALogError, Progress, RecordError, StoredLog
 from pykraft.log_tools.record_text import type_name
+from pykraft.log_tools.secrets import without_placeholders
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, unknown_type
 from pykraft.log_tools.verify import Finding, first_new_finding
 from pykraft.protocol.api_tables import RECORDS
@@ -187,7 +188,7 @@ class Editor:
                 record = ApiMessageAndVersion(NoOpRecord(), 0)
             self._number((offset,))
             self._rewrite(record.message)
-            made = encode_record(record.message, record.version)
+            made = without_placeholders(encode_record(record.message, record.version))
             self.report.changed += made != value
             yield made
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 from collections.abc import Iterator
 from io import BytesIO
 from pathlib import Path
@@ -10,12 +11,14 @@ from typing import Any, Final, NamedTuple
 
 import construct
 
+from pykraft.controller.secrets import HIDDEN, SECRET_FIELDS, is_secret_config
 from pykraft.log import layout
-from pykraft.log.batch import ControlRecordType, batch_crc
+from pykraft.log.batch import HEADER_SIZE, ControlRecordType, batch_crc
 from pykraft.log.batch_walk import UnreadableError, file_bytes, walk
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.reader import NotALogError
-from pykraft.log_tools.record_text import type_name
+from pykraft.log_tools.record_text import FRAME_VERSION, type_name
+from pykraft.log_tools.secrets import WITH_SECRETS
 from pykraft.protocol.api import record_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.layout import FIXED, Field, tagged, untagged
@@ -36,6 +39,7 @@ _INTEGERS: Final = {
 
 
 CONTROL_KEY_BYTES: Final = 4
+_SECRET_FRAME: Final = re.compile(b"|".join(bytes([FRAME_VERSION, each.API_KEY, 0]) for each in WITH_SECRETS))
 
 
 class Part(NamedTuple):
@@ -68,7 +72,21 @@ def batch_bytes(paths: list[Path], offset: int) -> tuple[Path, int, bytes]:
 
 
 def explain(data: bytes) -> Iterator[Part]:
-    """Yield each field of a batch with its bytes and meaning. An unreadable rest is yielded as an error part."""
+    """Yield each field of a batch with its bytes and meaning. An unreadable rest is yielded as an error part.
+
+    The bytes of secrets are zeroed, and so are unparsed bytes of a batch that may have a secret.
+    """
+    may_have_secrets = _SECRET_FRAME.search(data, HEADER_SIZE) is not None
+    for part in _parts(data):
+        is_unparsed = part.error or part.name == "(unknown)"
+        yield _hidden(part, 0, f"{part.value} {HIDDEN}".lstrip()) if is_unparsed and may_have_secrets else part
+
+
+def _hidden(part: Part, kept_bytes: int, value: str = HIDDEN) -> Part:
+    return part._replace(data=part.data[:kept_bytes].ljust(len(part.data), b"\0"), value=value)
+
+
+def _parts(data: bytes) -> Iterator[Part]:
     reader = _Reader(data)
     try:
         yield from reader.batch()
@@ -84,6 +102,8 @@ class _Reader:
     def __init__(self, data: bytes) -> None:
         self._data = data
         self._stream = BytesIO(data)
+        self._latest: dict[str, Any] = {}
+        """The latest value of each field, which tells whether the value of a config is secret."""
 
     @property
     def position(self) -> int:
@@ -212,15 +232,21 @@ class _Reader:
             yield Part(at, b"", depth, field.name, "")
             yield from self._struct(field.struct, version, depth + 1)
         elif field.kind in FIXED:
-            value = _INTEGERS[field.kind].parse_stream(self._stream)
+            value = self._latest[field.attr] = _INTEGERS[field.kind].parse_stream(self._stream)
             text = uuid_to_text(value) if field.kind == "uuid" else _text(value)
             yield Part(at, self._data[at : self.position], depth, field.name, text)
         else:
             size = construct.VarInt.parse_stream(self._stream) - 1
             raw = construct.Bytes(max(size, 0)).parse_stream(self._stream)
             shown = repr(raw.decode()) if field.kind == "string" else base64.b64encode(raw).decode()
-            text = "null" if size < 0 else shown
-            yield Part(at, self._data[at : self.position], depth, field.name, text)
+            self._latest[field.attr] = raw.decode(errors="replace")
+            part = Part(at, self._data[at : self.position], depth, field.name, "null" if size < 0 else shown)
+            yield _hidden(part, len(part.data) - size) if raw and self._is_secret(field) else part
+
+    def _is_secret(self, field: Field) -> bool:
+        if field.attr == "value":
+            return is_secret_config(self._latest["resource_type"], self._latest["name"])
+        return field.attr in SECRET_FIELDS
 
 
 def _bare(field: Any) -> Any:

@@ -53,7 +53,7 @@ class JsonDump(Dump):
 
     def _data(self, record: RawRecord) -> str:
         parsed = parse(record.value or b"", self.release)
-        return _kind(type(parsed.message).__name__, parsed.version) + data_text(parsed)
+        return _kind(type(parsed.message).__name__, parsed.version) + data_text(parsed, self.release)
 
 
 def _about(header: BatchHeader) -> str:

@@ -23,6 +23,7 @@ from pykraft.log.batch import BATCH_RECORDS_MAX
 from pykraft.log.batch_walk import varint
 from pykraft.log_tools.compiled_json import BOOLEANS, TEXTS, UUIDS, Cached, base64_text
 from pykraft.log_tools.record_text import UnreadableRecordError, parse
+from pykraft.log_tools.secrets import WITH_SECRETS
 from pykraft.protocol.layout import FIXED
 from pykraft.protocol.record_frame import FRAME_BYTES
 from pykraft.protocol.shapes import Part, Shaped, pattern, shape_of, sized
@@ -193,7 +194,7 @@ def _body(value: bytes, release: str | None) -> Shaped | None:
         message, version, read_as = parse(value, release)
     except UnreadableRecordError:
         return None
-    if message.FLEXIBLE_FROM != 0 or read_as != version:
+    if message.FLEXIBLE_FROM != 0 or read_as != version or (release is None and isinstance(message, WITH_SECRETS)):
         return None
     if any(field.is_array and field.kind not in FIXED for field in sized(type(message), version)):
         return None

@@ -10,10 +10,12 @@ import functools
 import re
 from typing import Final, NamedTuple
 
+from pykraft.controller.secrets import HIDDEN
 from pykraft.errors import PykraftError
 from pykraft.image.fast_forward import CACHED_VALUE_BYTES_MAX, CHANGE_FRAMES, CHANGE_HEAD
 from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.compiled_json import CACHED_MAX, UUIDS, json_of
+from pykraft.log_tools.secrets import HIDDEN_BASE64, WITH_SECRETS, record_without_secrets
 from pykraft.protocol.api import record_class, record_versions, releases
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.errors import ProtocolError
@@ -105,9 +107,12 @@ def _has_structs(message: Message) -> bool:
     return any(isinstance(value, list) and value and isinstance(value[0], AnyStruct) for value in values)
 
 
-def data_text(parsed: Parsed) -> str:
-    """The JSON text of a record's fields."""
-    return json_of(type(parsed.message), parsed.read_as)(parsed.message)
+def data_text(parsed: Parsed, release: str | None) -> str:
+    """Return the JSON text of a record's fields. Only the exact text of a `release` has the secrets."""
+    message, to_text = parsed.message, json_of(type(parsed.message), parsed.read_as)
+    if release is not None or not isinstance(message, WITH_SECRETS):
+        return to_text(message)
+    return to_text(record_without_secrets(message)).replace(f'"{HIDDEN_BASE64}"', f'"{HIDDEN}"')
 
 
 def payload(offset: int, value: bytes, release: str | None) -> str:
@@ -116,13 +121,12 @@ def payload(offset: int, value: bytes, release: str | None) -> str:
         parsed = parse(value, release)
     except UnreadableRecordError as error:
         return f"Error at {offset}, skipping. {error}"
-    return "{" + _members(parsed)
+    return "{" + _members(parsed, release)
 
 
-def _members(parsed: Parsed) -> str:
-    return (
-        f'"type":"{type_name(type(parsed.message).__name__)}","version":{parsed.version},"data":{data_text(parsed)}}}'
-    )
+def _members(parsed: Parsed, release: str | None) -> str:
+    data = data_text(parsed, release)
+    return f'"type":"{type_name(type(parsed.message).__name__)}","version":{parsed.version},"data":{data}}}'
 
 
 def is_partition_change(value: bytes) -> bool:
@@ -163,7 +167,7 @@ class Payloads:
         if value == NO_OP_VALUE:
             return '"type":"NO_OP_RECORD","version":0,"data":{}}'
         try:
-            return _members(parse(value, self._release))
+            return _members(parse(value, self._release), self._release)
         except UnreadableRecordError:
             return None
 

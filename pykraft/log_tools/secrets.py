@@ -2,29 +2,62 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
 from pykraft.controller.secrets import HIDDEN, SECRET_FIELDS, is_secret_config
 from pykraft.image.model import ResourceType
+from pykraft.log_tools.compiled_json import base64_text
 from pykraft.log_tools.difference import ABSENT
+from pykraft.log_tools.errors import warn_once
 from pykraft.protocol.message import Message
+from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 
 Record = TypeVar("Record", bound=Message)
 
 _SECTIONS: Final = ("configs", "scramCredentials")
 _UNKNOWN_RESOURCE: Final = 0
+_RANDOM_KEY_BYTES: Final = 32
+WITH_SECRETS: Final = ConfigRecord, UserScramCredentialRecord
+"""The types of records that can have a secret."""
+HIDDEN_BYTES: Final = HIDDEN.encode()
+HIDDEN_BASE64: Final = base64_text(HIDDEN_BYTES)
 
 
 def record_without_secrets(record: Record) -> Record:
     """Return a copy of a record in which each secret is replaced by HIDDEN."""
     names = SECRET_FIELDS.intersection(record.__struct_fields__)
-    changes: dict[str, object] = dict.fromkeys(names, HIDDEN.encode())
+    changes: dict[str, object] = dict.fromkeys(names, HIDDEN_BYTES)
     if isinstance(record, ConfigRecord) and record.value and is_secret_config(record.resource_type, record.name):
         changes["value"] = HIDDEN
     return replace(record, **changes)
+
+
+def without_placeholders(value: bytes) -> bytes:
+    """Return an encoded record for a new log, in which HIDDEN from a dump cannot serve as a secret.
+
+    A hidden config becomes unset. A hidden SCRAM credential gets random keys, since a later record may remove it.
+    """
+    if HIDDEN_BYTES not in value:
+        return value
+    record, version = decode_record(value)
+    if not isinstance(record, WITH_SECRETS) or record_without_secrets(record) != record:
+        return value
+    if isinstance(record, UserScramCredentialRecord):
+        record.salt, record.stored_key, record.server_key = (os.urandom(_RANDOM_KEY_BYTES) for _ in range(3))
+    elif record.value == HIDDEN and is_secret_config(record.resource_type, record.name):
+        record.value = None
+    else:
+        return value
+    warn_once(
+        "The log comes from a dump with hidden secrets, so those configs are left unset, and no password matches its"
+        " SCRAM credentials. `pykraft log dump --release RELEASE` keeps the secrets"
+    )
+    return encode_record(record, version)
 
 
 def json_without_secrets(path: tuple[str, ...], value: Any) -> Any:
@@ -40,3 +73,15 @@ def json_without_secrets(path: tuple[str, ...], value: Any) -> Any:
     if isinstance(value, dict):
         return {key: json_without_secrets((*path, key), each) for key, each in value.items()}
     return HIDDEN
+
+
+def is_hidden(path: tuple[str, ...], value: Any) -> bool:
+    """Return whether the value at a path of `image_to_json` only stands for a secret, as in a saved image."""
+    return value in (HIDDEN, HIDDEN_BASE64) and json_without_secrets(path, "") == HIDDEN
+
+
+def has_hidden_secrets(value: Any, path: tuple[str, ...] = ()) -> bool:
+    """Return whether the result of `image_to_json` has a value that only stands for a secret."""
+    if isinstance(value, dict) and (not path or path[0] in _SECTIONS):
+        return any(has_hidden_secrets(each, (*path, key)) for key, each in value.items())
+    return is_hidden(path, value)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from pykraft.controller.secrets import HIDDEN, is_secret_config
@@ -12,18 +13,25 @@ from pykraft.zookeeper.znodes import ZnodeError, decode_config, encode_config
 
 _RESOURCE_TYPES: Final = {paths.CONFIG_TOPICS: ResourceType.TOPIC, paths.CONFIG_BROKERS: ResourceType.BROKER}
 _QUOTAS: Final = DOUBLE_QUOTAS.union(INTEGER_QUOTA_BITS)
+_CONFIG_PATH: Final = re.compile(rf"^{paths.CONFIG}/(?!changes).*|{paths.CONFIG}/(topics|brokers|users|clients|ips)/.*")
+"""Matches a config znode, also below a chroot that the user has not named."""
 
 
 def znode_text(path: str, data: bytes) -> str:
+    """Return the data of one of Kafka's znodes as a text, with HIDDEN for each secret."""
+    return without_secrets(path, data).decode(errors="backslashreplace")
+
+
+def without_secrets(path: str, data: bytes) -> bytes:
     """Return the data of one of Kafka's znodes with HIDDEN for each secret. Only config znodes have secrets."""
-    if path.startswith(f"{paths.CONFIG}/") and not path.startswith(paths.CONFIG_CHANGES):
+    if found := _CONFIG_PATH.search(path):
         try:
             config = decode_config(path, data)
         except ZnodeError:
-            return HIDDEN
-        if hidden := {name: HIDDEN for name in config if _is_secret(path, name)}:
-            data = encode_config(config | hidden)
-    return data.decode(errors="backslashreplace")
+            return HIDDEN.encode()
+        if hidden := {name: HIDDEN for name in config if _is_secret(found[0], name)}:
+            return encode_config(config | hidden)
+    return data
 
 
 def _is_secret(path: str, name: str) -> bool:

@@ -12,7 +12,6 @@ from typing import NamedTuple, TypeAlias
 
 import trio
 
-from pykraft.common.address import is_loopback
 from pykraft.server.http import HttpServer
 from pykraft.server.network.listener import bind
 from pykraft.ui.changes import Changes
@@ -24,10 +23,10 @@ Read: TypeAlias = Callable[[Callable[[], None]], None]
 
 
 class UiEndpoint(NamedTuple):
-    """The listening sockets and URL of the UI. On a non-loopback address, the URL includes an access token."""
+    """The listening sockets and URL of the UI. The URL has an access token, since other accounts reach loopback too."""
 
     listeners: list[trio.SocketListener]
-    token: str | None
+    token: str
     link: str
 
     @classmethod
@@ -35,8 +34,8 @@ class UiEndpoint(NamedTuple):
         """Listen on an address; port 0 takes a free one. Raises ListenError."""
         listeners = await bind(host, port)
         port = listeners[0].socket.getsockname()[1]
-        token = None if is_loopback(host) else secrets.token_urlsafe()
-        link = f"http://{f'[{host}]' if ':' in host else host}:{port}/{f'{token}/' if token else ''}"
+        token = secrets.token_urlsafe()
+        link = f"http://{f'[{host}]' if ':' in host else host}:{port}/{token}/"
         return cls(listeners, token, link)
 
 

@@ -64,7 +64,7 @@ def test_every_address_of_localhost_serves_clients_at_the_advertised_port(tmp_pa
         one, three, cluster, replay = (each.ready for each in commands)
         brokers = [each["address"] for each in cluster["brokers"]]
         kafka = [one["listener"], *voters_of(three), cluster["bootstrap_servers"], *brokers, replay["listener"]]
-        pages = [(one["control"], "/"), (one["metrics"], "/healthz"), (urlsplit(one["ui"]).netloc, "/")]
+        pages = [(one["control"], "/"), (one["metrics"], "/healthz"), urlsplit(one["ui"])[1:3]]
         assert len(set(kafka)) == 8
         assert {HostPort.parse(each).host for each in (*kafka, *dict(pages))} == {"localhost"}
         for host in hosts_file.MACHINES[machine].reachable:

@@ -1,6 +1,7 @@
 """Output that users share contains no secrets, no control characters and, with --anonymise, no addresses."""
 
 import json
+import shutil
 import stat
 
 import pytest
@@ -10,8 +11,12 @@ from pykraft.controller.secrets import is_secret_config
 from pykraft.image.model import ResourceType
 from pykraft.journal.anonymise import anonymised
 from pykraft.journal.request import Request
+from pykraft.log_tools.anonymise import Names
 from pykraft.migration.znode_secrets import znode_text
+from pykraft.protocol.api import record_class
+from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.frame import encode_request
+from pykraft.protocol.layout import layout
 from pykraft.protocol.messages import incremental_alter_configs_request as alter
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.records.client_quota_record import ClientQuotaRecord, EntityData
@@ -21,7 +26,9 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.znodes import ZnodeError, decode_config, encode_config
 from tests.log_tools.samples import SEGMENT, batches, leader_change
-from tests.support.in_process import in_memory_zookeeper
+from tests.protocol.strategies import marked
+from tests.support.command import started
+from tests.support.in_process import in_memory_zookeeper, run
 
 SECRETS = {"listener.name.x.ssl.truststore.password": "918273", "plugin.basic.auth.user.info": "564738"}
 CONFIGS = {**SECRETS, "max.connections.per.ip.overrides": "10.1.2.3:5,[fe80::7]:6", "log.cleaner.threads": "47"}
@@ -74,14 +81,55 @@ def test_log_diff_reports_a_changed_secret_without_showing_its_value(log, tmp_pa
     assert '"log.cleaner.threads":"47"' in text
     assert '"plugin.basic.auth.user.info":"[hidden]"' in text
     assert "+ clientQuotas.user=a\\x1b[31mb\\nc: " in text
-    assert main(["log", "image", str(log)]) == 0
-    saved = tmp_path / "image.json"
-    saved.write_text(capsys.readouterr().out.replace("918273", "9182730"), "utf-16")
-    assert json.loads(output(capsys, "log", "diff", "--json", saved, log, code=1)) == {
+    other = shutil.copytree(log, tmp_path / "other") / "__cluster_metadata-0" / SEGMENT
+    with other.open("ab") as file:
+        file.write(batches([(ConfigRecord(ResourceType.BROKER, "1", next(iter(SECRETS)), "9182730"), 0)], 8))
+    assert json.loads(output(capsys, "log", "diff", "--json", other, log, code=1)) == {
         "path": ["configs", "BROKER/1", "listener.name.x.ssl.truststore.password"],
         "left": "[hidden]",
         "right": "[hidden]",
     }
+
+
+@pytest.mark.parametrize("command", ["image", "dump", "dump --json"])
+def test_log_diff_says_that_it_cannot_compare_hidden_secrets(command, log, tmp_path, capsys):
+    saved = tmp_path / ("saved.json" if command == "image" else "saved.txt")
+    saved.write_text(output(capsys, "log", *command.split(), log, code=0), "utf-16")
+    assert output(capsys, "log", "diff", saved, log, code=0).startswith("Not compared: the values of secrets")
+    assert "scramCredentials.alice" in output(capsys, "log", "diff", saved, f"{log}@1", code=1)
+
+
+@pytest.mark.parametrize("form", [[], ["--json"]])
+def test_a_dump_has_the_secrets_only_for_a_named_release_even_in_a_run_of_like_records(form, log, capsys):
+    records = [
+        (ConfigRecord(ResourceType.BROKER, str(key), *next(iter(SECRETS.items()))), 0) for key in range(100, 200)
+    ]
+    with (log / "__cluster_metadata-0" / SEGMENT).open("ab") as file:
+        file.write(batches(records, 8))
+    assert output(capsys, "log", "dump", *form, log, code=0).count('"[hidden]"') == 105
+    assert run("log", "dump", *form, "--release", "3.9", log).output.count('"918273"') == 101
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("command", ["edit", "serve"])
+def test_a_log_that_is_built_from_a_dump_has_no_placeholder_as_a_secret(command, log, tmp_path, capsys):
+    text, copy = tmp_path / "dump.txt", tmp_path / "copy"
+    text.write_text(output(capsys, "log", "dump", log, code=0))
+    if command == "edit":
+        assert run("log", "edit", text, copy).code == 0
+    else:
+        with started("log", "serve", text, "--listen", "127.0.0.1:0") as replay:
+            assert run("log", "fetch", "--bootstrap-controller", replay.ready["listener"], "--to", copy).code == 0
+    assert not any(b"[hidden]" in path.read_bytes() for path in copy.rglob("*.*"))
+    image = json.loads(run("log", "image", copy).output)
+    assert image["configs"]["BROKER/1"].keys() == CONFIGS.keys() - SECRETS.keys()
+    assert len(image["scramCredentials"]) == 1
+
+
+def test_log_explain_hides_a_secret_in_the_unreadable_rest_of_a_batch(log, capsys):
+    path = log / "__cluster_metadata-0" / SEGMENT
+    path.write_bytes(path.read_bytes().replace(b"listener.name.x", b"listener.name.\xff"))
+    assert b"918273".hex() not in output(capsys, "log", "explain", "--json", log, 2, code=1)
 
 
 def test_log_bisect_hides_secrets_in_the_record_that_it_prints(log, capsys):
@@ -133,11 +181,14 @@ def test_files_written_by_log_edit_and_log_export_are_readable_only_by_their_own
     assert set(modes.values()) == {0o600}, modes
 
 
-@pytest.mark.parametrize("command", ["log dump", "log image", "log explain", "zk dump"])
-def test_the_help_warns_if_a_command_prints_unredacted_secrets(command, capsys):
-    with pytest.raises(SystemExit):
-        main([*command.split(), "--help"])
-    assert "Secrets are not redacted" in " ".join(capsys.readouterr().out.split())
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_an_exported_page_is_readable_only_by_its_owner(is_replaced, log, tmp_path, capsys):
+    page = tmp_path / "page.html"
+    if is_replaced:
+        page.write_text("x" * 10**6)
+        page.chmod(0o644)
+    output(capsys, "log", "view", log, "--export", page, code=0)
+    assert (stat.S_IMODE(page.stat().st_mode), page.read_text()[-8:]) == (0o600, "</html>\n")
 
 
 def test_log_dump_escapes_control_characters_on_a_terminal_but_not_in_a_pipe(log, capsys, monkeypatch):
@@ -148,3 +199,25 @@ def test_log_dump_escapes_control_characters_on_a_terminal_but_not_in_a_pipe(log
     monkeypatch.setattr("pykraft.common.terminal.GuardedBytes.isatty", lambda _: True)
     assert main(["log", "dump", str(path)]) == 0
     assert "a\\u009b31m" in capsys.readouterr().out
+
+
+def test_an_anonymised_record_keeps_only_the_texts_that_kafka_writes_or_interprets():
+    def kept(struct):
+        for field in layout(type(struct)):
+            value = getattr(struct, field.attr)
+            for each in (value or ()) if field.is_array else [value]:
+                if isinstance(each, str) and "marker" in each:
+                    yield f"{type(struct).__name__}.{field.attr}"
+                elif field.struct is not None and each is not None:
+                    yield from kept(each)
+
+    found = set()
+    for cls in map(record_class, RECORDS):
+        Names().rewrite(record := marked(cls, cls.MAX_VERSION, "marker", ResourceType.TOPIC))
+        found.update(kept(record))
+    assert found == {
+        *("BrokerEndpoint.name", "ControllerEndpoint.name", "ConfigRecord.name", "ClientQuotaRecord.key"),
+        *("BrokerFeature.name", "ControllerFeature.name", "FeatureLevelRecord.name"),
+        *("EntityData.entity_type", "EntityData.entity_name"),  # The pseudonym begins with the type.
+        *("BeginTransactionRecord.name", "AbortTransactionRecord.reason"),  # Only the controller words these.
+    }

@@ -21,7 +21,11 @@ def test_the_fields_listed_by_log_explain_cover_each_byte_of_a_batch_exactly_onc
                 break
             parts = list(explain(data))
             assert not [part for part in parts if part.error]
-            assert b"".join(part.data for part in parts) == data
+            expected = bytearray(data)
+            for part in (each for each in parts if each.value == "[hidden]"):
+                expected[part.position : part.position + len(part.data)] = part.data
+                assert len(part.data.rstrip(b"\0")) <= 2, "only the length of a secret is shown"
+            assert b"".join(part.data for part in parts) == expected
             offset += int(next(part.value for part in parts if part.name == "record_count"))
         assert offset > 10
 

@@ -118,19 +118,18 @@ def test_a_hanging_ui_process_is_killed_at_shutdown(monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("host", "has_token"), [("127.0.0.1", False), ("0.0.0.0", True)])
-def test_the_ui_needs_a_token_unless_it_listens_on_loopback(host: str, has_token: bool, tmp_path: Path) -> None:
+@pytest.mark.parametrize("host", ["127.0.0.1", "0.0.0.0"])
+def test_the_ui_needs_a_token_on_every_address(host: str, tmp_path: Path) -> None:
     words = ("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--ui", f"{host}:0")
     with started(*words) as controller:
         link = controller.ready["ui"].replace("0.0.0.0", "127.0.0.1")
         with open_directly(link) as response:
             assert "script-src 'self'" in response.headers["Content-Security-Policy"]
         root, _, token = link.removesuffix("/").rpartition("/")
-        assert (len(token) > 40) == has_token
-        if has_token:
-            with pytest.raises(urllib.error.HTTPError, match="401") as refused:
-                open_directly(root)
-            refused.value.close()
+        assert len(token) > 40
+        with pytest.raises(urllib.error.HTTPError, match="401") as refused:
+            open_directly(root)
+        refused.value.close()
 
 
 def test_a_view_rendered_while_new_data_arrives_has_an_older_version_than_that_data(tmp_path, monkeypatch):

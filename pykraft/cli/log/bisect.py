@@ -30,8 +30,8 @@ def add_bisect(parser: argparse.ArgumentParser) -> None:
         "example: pykraft log bisect /var/kafka/metadata -- jq -e '.topics.orders' {}\n"
         "Finds the record after which COMMAND fails, like `git bisect run`. COMMAND must fail at the last offset. If it"
         " also fails at the first, as for a topic that was created later, an offset at which it succeeds is searched"
-        " for. COMMAND gets the output of `pykraft log image` for each tested offset on stdin. The same JSON is in a"
-        f" file: {{}} and ${IMAGE_VARIABLE} are its path.\n"
+        " for. COMMAND gets the output of `pykraft log image` for each tested offset on stdin, with its secrets."
+        f" The same JSON is in a private file: {{}} and ${IMAGE_VARIABLE} are its path.\n"
         "Exit code: 0 found, 1 COMMAND succeeds at the last offset or at no tested offset, 2 error."
     )
     log_argument(parser)

@@ -29,9 +29,9 @@ CHUNK_CHARACTERS: Final = 1 << 15
 def add_dump(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `pykraft log dump`."""
     parser.epilog = (
-        "example: pykraft log dump --release 4.1 __cluster_metadata-0/00000000000000000000.log\n"
-        "The output is identical to that of `kafka-dump-log --cluster-metadata-decoder`. Quotas above 2^53 are printed"
-        " as by Java 19 and later. Secrets are not redacted. On a terminal, control characters are escaped.\n"
+        "example: pykraft log dump __cluster_metadata-0/00000000000000000000.log\n"
+        "The output is that of `kafka-dump-log --cluster-metadata-decoder`, with [hidden] for each secret. Quotas above"
+        " 2^53 are printed as by Java 19 and later. On a terminal, control characters are escaped.\n"
         "Exit code: 0 success, 1 a file is corrupt (Kafka's tool stops with an exception), 2 error."
     )
     parser.add_argument("files", nargs="+", type=log_path, metavar="FILE", help=LOG_HELP).required = False
@@ -43,8 +43,8 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--release",
         metavar="RELEASE",
-        help=f"match kafka-dump-log of this Kafka release exactly (default: {DEFAULT_RELEASE}, but newer records are"
-        " decoded too)",
+        help="match kafka-dump-log of this Kafka release exactly, which prints the secrets too (default:"
+        f" {DEFAULT_RELEASE}, but secrets are hidden and newer records are decoded)",
     )
     parser.set_defaults(func=only_prints(run_dump))
 

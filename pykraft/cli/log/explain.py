@@ -16,7 +16,7 @@ def add_explain(parser: argparse.ArgumentParser) -> None:
     parser.epilog = (
         "example: pykraft log explain /var/kafka/metadata 42\n"
         "Prints every field of the batch that contains the offset: position in the file, bytes, name, value."
-        " Secrets are not redacted.\n"
+        " A secret is printed as [hidden], and its bytes as zeros.\n"
         "Exit code: 0 success, 1 the batch is corrupt, 2 error."
     )
     log_argument(parser)

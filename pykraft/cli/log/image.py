@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from pykraft.cli.colour import Painter
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
 from pykraft.cli.pipes import only_prints
 from pykraft.common.documents import read_json
@@ -20,7 +20,7 @@ from pykraft.log_tools.difference import ABSENT, Difference, differences
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.reader import StoredLog
-from pykraft.log_tools.secrets import json_without_secrets
+from pykraft.log_tools.secrets import has_hidden_secrets, is_hidden, json_without_secrets
 from pykraft.log_tools.until import image_at, warn_of_open_transaction, warn_of_partial_topic
 
 # Every record changes these, so they do not count as a difference.
@@ -33,7 +33,7 @@ def add_image(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `pykraft log image`."""
     parser.epilog = (
         "example: pykraft log image --until 2024-05-01T12:00:00Z /var/kafka/metadata | jq .topics.orders\n"
-        "Secrets are not redacted."
+        "Secrets are printed as [hidden]."
     )
     log_argument(parser, live=True)
     until_option(parser)
@@ -53,7 +53,7 @@ def run_image(options: argparse.Namespace) -> int:
     with Bar("replay") as bar:
         log = opened(options, has_history=options.until is not None)
         image = _image_at(log, options.until, bar, salvage=options.salvage)
-    print(_formatted(image_to_json(image), compact=options.compact))
+    print(_formatted(json_without_secrets((), image_to_json(image)), compact=options.compact))
     return DONE
 
 
@@ -79,7 +79,8 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
         "examples:\n"
         "  pykraft log diff /var/kafka/metadata@1200 /var/kafka/metadata@1300\n"
         "  pykraft log diff before.json after.json\n"
-        "Secrets are compared, and printed as [hidden].\n"
+        "Secrets are compared, and printed as [hidden]. A saved image or a dump with hidden secrets has none to"
+        " compare.\n"
         "Exit code: 0 equal, 1 different, 2 error."
     )
     where = "LOG, LOG@OFFSET, LOG@TIME (as for --until of image), or a .json file written by `pykraft log image`"
@@ -93,7 +94,12 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
 def run_diff(options: argparse.Namespace) -> int:
     """Print the differences between two metadata images."""
     code, paint = DONE, Painter()
-    for path, left, right in differences(_image(options, str(options.left)), _image(options, str(options.right))):
+    images = _image(options, str(options.left)), _image(options, str(options.right))
+    if any(has_hidden_secrets(each) for each in images):
+        say("Not compared: the values of secrets, which a saved image or a dump hides. Name the binary logs for that")
+    for path, left, right in differences(*images):
+        if ABSENT not in (left, right) and (is_hidden(path, left) or is_hidden(path, right)):
+            continue
         if path not in _MOVES_ALWAYS and not (path in _NOT_IN_SNAPSHOTS and -1 in (left, right)):
             code = CHECK_FAILED
             shown = Difference(path, json_without_secrets(path, left), json_without_secrets(path, right))

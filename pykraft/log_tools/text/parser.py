@@ -13,12 +13,14 @@ from functools import lru_cache
 from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
+from pykraft.controller.secrets import HIDDEN
 from pykraft.log.batch import ControlRecordType, encode_batch
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import LogError
 from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.record_text import type_name
+from pykraft.log_tools.secrets import HIDDEN_BASE64
 from pykraft.log_tools.text.entries import BARE_RECORD, entries
 from pykraft.protocol.api import record_class
 from pykraft.protocol.api_tables import RECORDS
@@ -27,6 +29,7 @@ from pykraft.protocol.jsonconv import from_json
 from pykraft.protocol.layout import fields_by_name
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 
 UNKNOWN: Final = -1
 """The placeholder for a leader epoch or leader id that the text dump does not include."""
@@ -326,6 +329,8 @@ class _Adjusted(bytes):
 def _metadata_value(found: dict[str, Any]) -> bytes | None:
     try:
         cls, data, version = record_class(_KEYS[found["type"]]), found["data"], found["version"]
+        if cls is UserScramCredentialRecord and isinstance(data, dict):
+            data = {key: HIDDEN_BASE64 if value == HIDDEN and key != "name" else value for key, value in data.items()}
         try:
             return encode_record(from_json(cls, data, version), version)
         except ProtocolError:
