@@ -143,7 +143,7 @@ def test_leaders_and_isrs_read_from_a_dump_excerpt_match_the_whole_log(path, rea
         excerpt = read("\n".join(part))
         image = excerpt.image()
         whole = binary.image(image.offset)
-        assert f"begins at offset {excerpt.start_offset}" in caplog.text
+        assert f"begins at offset {excerpt.reader.start_offset}" in caplog.text
         for key, topic in image.topics_by_id.items():
             assert topic.name in (whole.topics_by_id[key].name, uuid_to_text(key))
             for number, state in topic.partitions.items():
@@ -153,7 +153,7 @@ def test_leaders_and_isrs_read_from_a_dump_excerpt_match_the_whole_log(path, rea
                 compared += 1
         reported = {each.offset: each for each in excerpt.history() if each.partition is not None}
         for offset, change in moves.items():
-            if excerpt.start_offset <= offset <= image.offset and change.new.keys() & {"leader", "isr"}:
+            if excerpt.reader.start_offset <= offset <= image.offset and change.new.keys() & {"leader", "isr"}:
                 assert reported[offset].new.get("leader", "same") in (
                     change.new.get("leader", "same"),
                     *change.new.get("isr", ()),
