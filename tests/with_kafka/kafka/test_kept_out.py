@@ -77,8 +77,8 @@ def test_a_denied_user_stays_denied_through_the_steps_of_the_manual(tmp_path, mo
                 edit_config(broker_file, dict(Properties(manual.migration_settings)))
                 broker.start()
                 until(lambda: AUTHORIZER in run(*status).output, "the status names the setting", deadline_s=DEADLINE_S)
-                assert (run(*status).code, AUTHORIZER in controller.stderr) == (1, True)
                 assert denied_count(guest) == len(ATTEMPTS)
+                assert (run(*status).code, AUTHORIZER in controller.stderr) == (1, True)
                 assert "migration" not in zookeeper.get_children("/")
 
             # The operator adds each setting that the preflight names.
