@@ -20,6 +20,7 @@ from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.errors import NotALogError, RecordError
 from pykraft.log_tools.points import End, end_of
 from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.log_tools.secrets import encoded_without_secrets
 from pykraft.log_tools.text.source import coverage_of, is_from_text
 
 _WITHIN_ONE_EPOCH: Final = (
@@ -276,9 +277,15 @@ def _runs(log: StoredLog, progress: Progress | None) -> Iterator[_Run]:
 
 def _overlap(one: StoredLog, other: StoredLog, progress: Progress | None) -> _Overlap:
     lefts, rights = _runs(one, None), _runs(other, progress)
+    if is_from_text(one.root) or is_from_text(other.root):  # A dump may hide its secrets.
+        lefts, rights = map(_without_secrets, lefts), map(_without_secrets, rights)
     found = _walk(lefts, rights)
     deque(chain(lefts, rights), 0)  # A copy that is damaged further on must not pass for the most advanced.
     return found
+
+
+def _without_secrets(run: _Run) -> _Run:
+    return run._replace(values=[*map(encoded_without_secrets, run.values)]) if run.values else run
 
 
 def _walk(lefts: Iterator[_Run], rights: Iterator[_Run]) -> _Overlap:

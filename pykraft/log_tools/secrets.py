@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
@@ -12,6 +13,8 @@ from pykraft.image.model import ResourceType
 from pykraft.log_tools.compiled_json import base64_text
 from pykraft.log_tools.difference import ABSENT
 from pykraft.log_tools.errors import warn_once
+from pykraft.log_tools.record_bytes import KIND
+from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
@@ -24,6 +27,7 @@ _UNKNOWN_RESOURCE: Final = 0
 _RANDOM_KEY_BYTES: Final = 32
 WITH_SECRETS: Final = ConfigRecord, UserScramCredentialRecord
 """The types of records that can have a secret."""
+_KINDS_WITH_SECRETS: Final = {bytes([each.API_KEY]) for each in WITH_SECRETS}
 HIDDEN_BYTES: Final = HIDDEN.encode()
 HIDDEN_BASE64: Final = base64_text(HIDDEN_BYTES)
 
@@ -35,6 +39,15 @@ def record_without_secrets(record: Record) -> Record:
     if isinstance(record, ConfigRecord) and record.value and is_secret_config(record.resource_type, record.name):
         changes["value"] = HIDDEN
     return replace(record, **changes)
+
+
+def encoded_without_secrets(value: bytes) -> bytes:
+    """Return an encoded record with HIDDEN for each secret. A record that cannot be decoded stays as it is."""
+    with suppress(ProtocolError):
+        if value[KIND] in _KINDS_WITH_SECRETS:
+            record, version = decode_record(value)
+            return encode_record(record_without_secrets(record), version)
+    return value
 
 
 def without_placeholders(value: bytes) -> bytes:

@@ -221,3 +221,13 @@ def test_an_anonymised_record_keeps_only_the_texts_that_kafka_writes_or_interpre
         *("EntityData.entity_type", "EntityData.entity_name"),  # The pseudonym begins with the type.
         *("BeginTransactionRecord.name", "AbortTransactionRecord.reason"),  # Only the controller words these.
     }
+
+
+def test_a_dump_with_hidden_secrets_has_not_diverged_from_its_log(log, tmp_path, capsys):
+    records = ConfigRecord(ResourceType.BROKER, "1", *min(SECRETS.items())), UserScramCredentialRecord("a", 1, KEY)
+    content = leader_change() + batches(
+        [(FeatureLevelRecord("metadata.version", 21), 0), *((each, 0) for each in records)], 1
+    )
+    (log / "__cluster_metadata-0" / SEGMENT).write_bytes(content)
+    (tmp_path / "dump.txt").write_text(output(capsys, "log", "dump", log, code=0))
+    assert "diverged" not in output(capsys, "log", "compare", tmp_path / "dump.txt", log, code=0)
