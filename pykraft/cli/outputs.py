@@ -45,6 +45,8 @@ def _conflict(output: Path, parser: Parser, others: list[tuple[argparse.Action, 
     is_foreign = bool(head := _head(output)) and not _EARLIER_OUTPUT.match(head)
     for action, text in others:
         name, expected = (action.option_strings or [str(action.metavar)])[-1], expected_by(parser, action)
+        if action.metavar == "COMMAND" and not is_foreign and not (head and _is_same(output, Path(text))):
+            continue  # A script may mention the report without reading it.
         for path in _named_by(action, text, is_properties=expected is PROPERTIES):
             if _is_same(output, path):
                 return f"{name} names too"
