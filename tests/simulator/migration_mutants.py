@@ -38,7 +38,7 @@ from tests.simulator import mutants
 mutant: Final = partial(mutants.mutant, scenario="migration")
 
 
-@mutant(21)
+@mutant(30)
 def a_replaced_controller_still_writes(patch: pytest.MonkeyPatch) -> None:
     usual = operations.fenced
 
@@ -86,7 +86,7 @@ def changes_are_published_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Writer, "_append_batches", append)
 
 
-@mutant(8)
+@mutant(68)
 def a_write_is_acknowledged_before_a_majority_has_it(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Controller, "high_watermark", property(lambda self: self.disk.end_offset))
 
