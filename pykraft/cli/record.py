@@ -84,6 +84,11 @@ async def run(options: argparse.Namespace) -> int:
     """Proxy until SIGTERM or SIGINT."""
     if len(options.listen) != len(options.to):
         raise UsageError(f"{len(options.listen)} --listen for {len(options.to)} --to: give one for each controller")
+    if options.command_config is not None and not all(host for host, _ in options.listen):
+        raise UsageError(
+            "a --listen without a host would lend the login of --command-config to the whole network: name the host,"
+            " such as 127.0.0.1"
+        )
     set_up_logging()
     routes = [Route(*pair) for pair in zip(options.listen, options.to, strict=True)]
     with (

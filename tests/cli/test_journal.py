@@ -172,3 +172,9 @@ def test_journal_show_prints_errors_in_red_on_a_terminal_unless_no_color_is_set(
     monkeypatch.setenv("NO_COLOR", "1")
     assert main(command) == 0
     assert capsys.readouterr().out == re.sub("\x1b\\[\\d+m", "", coloured)
+
+
+def test_record_lends_a_login_only_at_a_named_host(tmp_path, capsys):
+    (login := tmp_path / "client.properties").write_text("security.protocol=PLAINTEXT\n")
+    assert main(["record", "--listen", ":0", "--to", "127.0.0.1:1", "--command-config", str(login)]) == 2
+    assert "--listen without a host" in capsys.readouterr().err
