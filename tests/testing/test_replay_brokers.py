@@ -138,15 +138,15 @@ def test_assign_replicas_to_dirs_succeeds_in_a_replay_without_writing_to_the_log
     assert [(each.partition_index, each.error_code) for each in topic.partitions] == [(0, 0)]
 
 
-def test_a_broker_cannot_join_the_replay_of_a_combined_nodes_log_if_both_have_the_same_node_id(settings_of, caplog):
+def test_a_broker_cannot_join_the_replay_of_a_combined_nodes_log_if_both_have_the_same_node_id(settings_of):
     log, remedy = SHAPES / "one-combined", "combined node.*node_id=3000"
     with replay(log) as r:
         with pytest.raises(FaultError, match=remedy), simulated_brokers(r, [1]):
             pass
         with pytest.raises(FaultError, match=remedy):
             settings_of(r, node_id=1)
-        assert r.broker_properties(1)["controller.quorum.voters"].startswith("1@")
-        assert "node_id=3000" in caplog.text
+        with pytest.raises(FaultError, match=remedy):
+            r.broker_properties(1)
     with replay(log, node_id=3000) as r, simulated_brokers(r, [1]):
         assert r.advance(wait_for=1, timeout_s=WAIT_S)
     with started("log", "serve", log, "--isolate") as server:
