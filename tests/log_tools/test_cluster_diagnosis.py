@@ -108,7 +108,7 @@ def test_diagnose_reports_data_loss_if_a_replica_on_a_replaced_empty_disk_become
 
 
 def test_diagnose_reports_no_problem_if_min_isr_exceeds_the_replica_count_because_kafka_caps_it(diagnosed):
-    assert diagnosed(KAFKAS / "one-replica", 0) == {}
+    assert [*diagnosed(KAFKAS / "one-replica", 0)] == ["too-few-replicas"]
 
 
 @pytest.mark.parametrize(("level", "code"), [(14, 1), (19, 0), (99, 0)])

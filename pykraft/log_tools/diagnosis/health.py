@@ -1,4 +1,4 @@
-"""Tracks the health of brokers, partitions and the quorum during a replay, for the CLI and the web UI alike."""
+"""Tracks the health of brokers, topics, partitions and the quorum during a replay, for the CLI and the web UI alike."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
 from pykraft.log_tools.diagnosis.partition_health import PartitionTracker
 from pykraft.log_tools.diagnosis.problems import Mark, Subject
 from pykraft.log_tools.diagnosis.quorum_health import QuorumTracker
+from pykraft.log_tools.diagnosis.topic_health import TopicTracker
 from pykraft.log_tools.partial_image import UNKNOWN, UNKNOWN_INCARNATION, PartialImage
 from pykraft.log_tools.playback import Entry, Step
 from pykraft.raft.voter_set import VoterSet
@@ -32,6 +33,7 @@ class HealthTracker:
         self.earlier_cause = "the log does not go back to the cause"
         """The cause that is reported for a problem that already exists in the first image."""
         self.partitions, self.brokers, self.quorum = PartitionTracker(static_min_isr), BrokerTracker(), QuorumTracker()
+        self.topics = TopicTracker()
         self.migration_since = start = Mark(image.offset, 0)
         self._has_shared_address = any(shared_addresses(image))
         self._set_voters(voters)
@@ -55,23 +57,25 @@ class HealthTracker:
     def copy(self) -> HealthTracker:
         """Return an independent copy of this tracker."""
         other = copy(self)
-        other.partitions, other.brokers, other.quorum = (
+        other.partitions, other.brokers, other.quorum, other.topics = (
             _copied(self.partitions),
             _copied(self.brokers),
             _copied(self.quorum),
+            _copied(self.topics),
         )
         other.partitions.min_isr.clear()
         return other
 
     def forget_events(self) -> None:
         """Clear past events, such as elections and outages, but keep current states."""
-        for each in (self.partitions, self.brokers, self.quorum):
+        for each in (self.partitions, self.brokers, self.quorum, self.topics):
             each.forget_events()
 
     def add(self, entry: Entry, image: MetadataImage) -> None:
         """Track one replayed change, or a list of partition changes. `image` is the state afterwards."""
         if isinstance(entry, list):
             self.partitions.add_steps(entry, image, self._drop)
+            self.topics.add_steps(entry)
             return
         mark = Mark(entry.offset, entry.time_ms)
         self.quorum.add(entry)
@@ -81,6 +85,7 @@ class HealthTracker:
             self._add_broker(key, before, image, mark)
         if entry.delta.configs or entry.delta.topics:
             self._add_topics(entry, mark)
+            self.topics.add(entry)
 
     def _drop(self, key: int, mark: Mark) -> None:
         if not self._has_shared_address:  # Otherwise the follower is not to blame.

@@ -15,6 +15,7 @@ from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
 from pykraft.log_tools.diagnosis.partition_health import Departure, PartitionHealth
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS, allows_unclean_elections
+from pykraft.log_tools.diagnosis.topics import earlier_reduction
 from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, duration
 from pykraft.log_tools.partial_image import UNKNOWN
 
@@ -79,6 +80,7 @@ class _Builder:
         self._families: dict[tuple[Callable[..., Explanation], tuple[Hashable, ...]], _Family] = {}
         self._found: dict[Explanation, Problem] = {}
         self._by_facts: dict[Hashable, Problem] = {}
+        self._after_reduction: set[Explanation] = set()
         self._shared = {key: each for each in shared_addresses(moment.image) for key in each.brokers}
 
     def problems(self) -> list[Problem]:
@@ -89,7 +91,12 @@ class _Builder:
                 general = {
                     each._replace(state=each.in_general or each.state, in_general="") for each in family.replicas
                 }
-                summaries |= dict.fromkeys(family.members, summarize(tuple(sorted(general)), *facts))
+                summary = summarize(tuple(sorted(general)), *facts)
+                if family.members & self._after_reduction:
+                    summary = summary._replace(
+                        cause=f"{summary.cause}; an earlier change has left some with fewer replicas"
+                    )
+                summaries |= dict.fromkeys(family.members, summary)
         return [problem._replace(summary=summaries.get(explanation)) for explanation, problem in self._found.items()]
 
     def add(self, subject: Subject, explain: Callable[..., Explanation], *facts: Hashable) -> Explanation | None:
@@ -99,10 +106,14 @@ class _Builder:
         """
         if subject.topic not in self._moment.topics:
             return None
-        problem = self._by_facts.get((explain, facts))
+        change = earlier_reduction(self._moment, subject) if explain in _OUTAGES else None
+        problem = self._by_facts.get((explain, facts, change))
         if problem is None:
             explanation = explain(*facts)
-            problem = self._by_facts[explain, facts] = self._found.setdefault(explanation, explanation.of())
+            if change is not None:
+                explanation = explanation._replace(cause=f"{explanation.cause}; {change}")
+                self._after_reduction.add(explanation)
+            problem = self._by_facts[explain, facts, change] = self._found.setdefault(explanation, explanation.of())
         problem.subjects.append(subject)
         return problem.explanation
 
@@ -254,6 +265,8 @@ def _offline(last: _Replicas, others: _Replicas, most_complete: tuple[int, ...])
             _repairs(last),
         )
     choice = None
+    if len(last) == 1 and not others:
+        causes.append("there is no other replica")
     if others:
         causes.append(_states(others, listed))
         choice = "`kafka-dump-log` shows the last offset on each disk"
@@ -361,3 +374,7 @@ def _past_outage(leader: int, times: int, span: str, departure: Departure) -> Ex
     lost = "the leader failed" if leader == UNKNOWN else f"broker {leader} was the leader"
     cause = f"{lost}, and no other replica in sync could take over"
     return Explanation("past-outage", predicate, cause, "Keep at least two replicas in sync.")
+
+
+_OUTAGES: Final = _offline, _under_min_isr, _past_outage
+"""The explanations of faults that a partition with more replicas might have survived."""

@@ -14,7 +14,7 @@ PROBLEM: Final = "problem"
 RISK: Final = "risk"
 """The level of a finding that does not affect clients yet: a risk or a leftover."""
 PAST: Final = "past"
-"""The level of a fault that is over and lost no data."""
+"""The level of a fault that is over and lost no data, or of a harmful change that an operator may have intended."""
 
 
 class Kind(NamedTuple):
@@ -51,12 +51,13 @@ KINDS: Final = {
             "unregistered-voter", "two-voters", "shared-voter-address",
             "leftover-broker", "stuck-shutdown", "listener-mismatch", "loopback-address",
             "mixed-releases", "unfinalized-upgrade", "cordoned-broker", "missing-rack", "single-rack",
-            "no-spare-replica", "unclean-election-enabled", "leftover-throttle", "leftover-config",
+            "too-few-replicas", "no-spare-replica", "unclean-election-enabled", "leftover-throttle", "leftover-config",
         ),
         _RISK,
     ),
     **dict.fromkeys(
         (
+            "recreated-topic", "shorter-retention", "compaction-to-deletion", "fewer-replicas",
             "past-quorum-outage", "past-mass-fencing",
             "past-outage", "replaced-directory", "past-directory-failure", "past-fencing", "failed-starts",
             "repeated-stops", "lagging-replica",

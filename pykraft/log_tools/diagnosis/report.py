@@ -18,6 +18,7 @@ from pykraft.log_tools.diagnosis.proven import proven_outages, proven_problems
 from pykraft.log_tools.diagnosis.quorum import QuorumView, known_voters, quorum_problems
 from pykraft.log_tools.diagnosis.risks import broker_risks, cluster_risks, open_transaction, topic_risks
 from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
+from pykraft.log_tools.diagnosis.topics import topic_changes
 from pykraft.log_tools.diagnosis.tracking import Tracking
 from pykraft.log_tools.history import unknown_topic
 from pykraft.log_tools.playback import Playback
@@ -207,6 +208,7 @@ def diagnosis_of(
         brokers &= {each for states in chosen for state in states.values() for each in state.replicas}
     moment = Moment(health, image, now_ms, topics, brokers)
     problems = [*partition_problems(moment), *broker_problems(moment), *broker_risks(moment), *topic_risks(moment)]
+    problems += topic_changes(moment)
     problems += [each for each in quorum_problems(moment, view) if is_chosen is None or each.kind.level == PROBLEM]
     problems += cluster_risks(moment, known_voters(moment, view)) if is_chosen is None else ()
     settings = (health.partitions.min_isr.configured(name, NO_LEADER, image) for name in topics)
@@ -214,9 +216,9 @@ def diagnosis_of(
         name for name, each in (("quorum-state", view.state), ("DescribeQuorum", view.described)) if each is not None
     ]
     checked = (
-        f"the leaders, ISRs, placement and configs of {counted(sum(map(len, chosen)), 'partition')}; the sessions, log"
-        f" directories, listeners and releases of {counted(len(brokers), 'broker')}; the quorum's"
-        f" {' and '.join(['elections', *beside])}"
+        f"the leaders, ISRs, placement and configs of {counted(sum(map(len, chosen)), 'partition')}; earlier changes of"
+        f" their topics; the sessions, log directories, listeners and releases of"
+        f" {counted(len(brokers), 'broker')}; the quorum's {' and '.join(['elections', *beside])}"
     )
     unchecked = NOT_IN_A_LOG if view.described else f"whether each controller runs, {NOT_IN_A_LOG}"
     if topics and "__consumer_offsets" not in image.topics_by_name and len(image.brokers) < _OFFSETS_REPLICAS:

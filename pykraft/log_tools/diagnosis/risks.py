@@ -9,7 +9,7 @@ from typing import Final
 from pykraft.common.java.text import is_true
 from pykraft.common.wording import inflected, listed
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource, ResourceType, ZkMigrationState
+from pykraft.image.model import NO_LEADER, ConfigResource, ResourceType, ZkMigrationState
 from pykraft.log_tools.changes import broker_of
 from pykraft.log_tools.diagnosis.addresses import is_loopback
 from pykraft.log_tools.diagnosis.health import Moment
@@ -186,7 +186,7 @@ def topic_risks(moment: Moment) -> Iterator[Problem]:
     image, settings = moment.image, moment.health.partitions.min_isr
     racks = {key: each.rack for key, each in image.brokers.items() if each.rack}
     has_racks = len({*racks.values()}) > 1
-    one_rack, no_spare, single, unclean, throttled = (list[Subject]() for _ in range(5))
+    one_rack, too_few, no_spare, single, unclean, throttled = (list[Subject]() for _ in range(6))
     is_any_moving = False
     for name, topic in image.topics_by_name.items():
         is_moving = any(state.adding_replicas or state.removing_replicas for state in topic.partitions.values())
@@ -198,8 +198,13 @@ def topic_risks(moment: Moment) -> Iterator[Problem]:
             {state.replicas for state in topic.partitions.values()},
         )
         fewest = min(map(len, assignments), default=0)
-        if 1 < fewest <= settings.configured(name, -1, image).value:
+        min_isr = settings.configured(name, NO_LEADER, image).value
+        if 1 < fewest <= min_isr:
             no_spare.append(topic_subject)
+        if fewest < min_isr and any(
+            settings.effective(name, each, image) < min_isr for each in topic.partitions.values()
+        ):
+            too_few.append(topic_subject)
         if fewest == 1 and name in _COORDINATOR_TOPICS and len(image.brokers) > 2:
             single.append(topic_subject)
         if allows_unclean_elections(image, name):
@@ -226,6 +231,12 @@ def topic_risks(moment: Moment) -> Iterator[Problem]:
             "the cluster has several",
             "Reassign a replica to another rack.",
         ).of(*one_rack),
+        Explanation(
+            "too-few-replicas",
+            f"{{has}} fewer replicas than {MIN_ISR}",
+            "brokers from Kafka 3.7 on then acknowledge writes with acks=all with those fewer copies",
+            "Add replicas.",
+        ).of(*too_few),
         Explanation(
             "no-spare-replica",
             "{has} no spare replica",
