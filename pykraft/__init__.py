@@ -22,7 +22,8 @@ __all__ = [
 if TYPE_CHECKING:
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log.errors import LogError
-    from pykraft.log_tools.recorded import LogRecord, RecordedLog, open_log
+    from pykraft.log_tools.reader import LogRecord
+    from pykraft.log_tools.recorded import RecordedLog, open_log
     from pykraft.protocol.errors import ProtocolError
     from pykraft.protocol.frame import Frame, decode_frame
 else:

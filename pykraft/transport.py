@@ -30,7 +30,8 @@ from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticate
 from pykraft.protocol.messages.sasl_authenticate_response import SaslAuthenticateResponseData
 from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeRequestData
 from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
-from pykraft.security.client import ClientSecurity, Messages
+from pykraft.security.client import ClientSecurity
+from pykraft.security.sasl import Messages
 from pykraft.security.settings import HandshakeError
 from pykraft.security.tls import connect_tls, failure_reason
 

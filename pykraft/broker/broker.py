@@ -25,8 +25,7 @@ from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.broker.mode import BrokerMode
 from pykraft.broker.replication.isr import expand_isrs
 from pykraft.broker.server import WAIT_TIMEOUT_S, BrokerServer, start_servers
-from pykraft.broker.state import HOST, Answers, BrokerState, Partition, Tap, known_release
-from pykraft.broker.state import SimulatedBrokerError as SimulatedBrokerError
+from pykraft.broker.state import HOST, Answers, BrokerState, Partition, SimulatedBrokerError, Tap, known_release
 from pykraft.broker.switch_interval import short_switch_interval
 from pykraft.common import real_time
 from pykraft.common.descriptors import require_descriptors

@@ -11,14 +11,12 @@ from typing import Self, TypeVar
 
 from pykraft.common.address import HostPort
 from pykraft.lab import jars, releases, tools
-from pykraft.lab.configs import ZK_AUTHORIZER, NodeConfigs, properties_text
-from pykraft.lab.configs import Config as Config
+from pykraft.lab.configs import ZK_AUTHORIZER, Config, NodeConfigs, properties_text
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.nodes import Node as Node
 from pykraft.lab.nodes import PykraftNode as PykraftNode
 from pykraft.lab.nodes import ZooKeeperNode as ZooKeeperNode
-from pykraft.lab.ports import HOST as HOST
-from pykraft.lab.ports import free_port as free_port
+from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import EventProcess, Process
 from pykraft.lab.security import Security
 from pykraft.protocol.uuids import random_uuid, uuid_to_text

@@ -9,8 +9,10 @@ import trio
 
 from pykraft.common.blocking import run_blocking
 from pykraft.common.polling import poll
-from pykraft.lab.cluster import HOST, Config, Lab, Node, PykraftNode, free_port
+from pykraft.lab.cluster import Lab, Node, PykraftNode
+from pykraft.lab.configs import Config
 from pykraft.lab.errors import LabError
+from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData

@@ -7,11 +7,12 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.errors import require_extra
 from pykraft.lab import programs
 from pykraft.lab.errors import LabError
 from pykraft.security.client import ClientSecurity
-from pykraft.security.settings import LOGIN_FILE, SecurityProtocol
+from pykraft.security.settings import LOGIN_FILE
 
 PROTOCOLS: Final = ("ssl", "sasl_plaintext", "sasl_ssl")
 INTERNAL: Final = "INTERNAL"

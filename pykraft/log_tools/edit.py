@@ -35,7 +35,9 @@ from pykraft.log.files import open_private
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
 from pykraft.log_tools.anonymise import Names, drop_unknown_fields
-from pykraft.log_tools.reader import Checkpoint, NotALogError, Progress, RecordError, StoredLog
+from pykraft.log_tools.errors import NotALogError, RecordError
+from pykraft.log_tools.locate import Checkpoint
+from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.log_tools.record_text import type_name
 from pykraft.log_tools.secrets import without_placeholders
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, unknown_type

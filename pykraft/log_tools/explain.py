@@ -16,7 +16,7 @@ from pykraft.log import layout
 from pykraft.log.batch import HEADER_SIZE, ControlRecordType, batch_crc
 from pykraft.log.batch_walk import UnreadableError, file_bytes, walk
 from pykraft.log_tools.control import CONTROL_RECORDS
-from pykraft.log_tools.reader import NotALogError
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.record_text import FRAME_VERSION, type_name
 from pykraft.log_tools.secrets import WITH_SECRETS
 from pykraft.protocol.api import record_class

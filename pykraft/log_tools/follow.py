@@ -13,11 +13,12 @@ from collections.abc import Callable, Iterator
 
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.log_tools.changes import Change
+from pykraft.log_tools.errors import DamagedLogError, NotALogError
 from pykraft.log_tools.formatting import BAD
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.locate import base_offset
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import BatchLocation, DamagedLogError, LoggedBatch, NotALogError, StoredLog
+from pykraft.log_tools.reader import BatchLocation, LoggedBatch, StoredLog
 from pykraft.log_tools.seek import last_batch
 
 Wait = Callable[[BatchLocation | None], None]

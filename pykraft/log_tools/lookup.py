@@ -11,9 +11,10 @@ from pykraft.log.batch import ControlRecordType
 from pykraft.log.checkpoint import BOOTSTRAP_NAME
 from pykraft.log.errors import CorruptLogError
 from pykraft.log.meta_properties import read_meta_properties
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.locate import base_offset, log_root
 from pykraft.log_tools.points import Window, resolve
-from pykraft.log_tools.reader import NotALogError, Point, StoredLog, decoded
+from pykraft.log_tools.reader import Point, StoredLog, decoded
 from pykraft.log_tools.record_bytes import KIND
 from pykraft.log_tools.text.source import files_as_read
 from pykraft.log_tools.until import image_at

@@ -27,19 +27,11 @@ from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
 from pykraft.log.errors import CorruptLogError
 from pykraft.log.joined import Joined
 from pykraft.log_tools.completeness import snapshot_point
-from pykraft.log_tools.errors import EARLY_REMEDY
+from pykraft.log_tools.errors import EARLY_REMEDY, NotALogError
 from pykraft.log_tools.formatting import clock
+from pykraft.log_tools.locate import Checkpoint
 from pykraft.log_tools.points import NEVER, Window
-from pykraft.log_tools.reader import (
-    BatchLocation,
-    Checkpoint,
-    LoggedBatch,
-    NotALogError,
-    Progress,
-    Replay,
-    StoredLog,
-    warn_of_unused,
-)
+from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Progress, Replay, StoredLog, warn_of_unused
 from pykraft.log_tools.record_bytes import CLEAR_ELR_KIND, KIND, TOPIC_KIND, new_partitions
 from pykraft.log_tools.seek import first_batch
 from pykraft.log_tools.text.coverage import Coverage

@@ -11,7 +11,8 @@ from typing import Final, NamedTuple, Self
 
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log.joined import Joined
-from pykraft.log_tools.reader import BatchLocation, LoggedBatch, NotALogError, Point, PointError, Progress, StoredLog
+from pykraft.log_tools.errors import NotALogError, PointError
+from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Point, Progress, StoredLog
 from pykraft.log_tools.seek import last_batch
 
 BEFORE_END: Final = re.compile(r"-(?:[0-9]{1,9}[smhd])+")

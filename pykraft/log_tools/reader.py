@@ -32,13 +32,17 @@ from pykraft.log.joined import Joined
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES
 from pykraft.log.recovery import not_torn_because
 from pykraft.log.segment import read_chunks
-from pykraft.log_tools.errors import EARLY_REMEDY, ContradictionError, log, warn_once
-from pykraft.log_tools.errors import DamagedLogError as DamagedLogError
-from pykraft.log_tools.errors import NotALogError as NotALogError
-from pykraft.log_tools.errors import PointError as PointError
-from pykraft.log_tools.errors import RecordError as RecordError
-from pykraft.log_tools.locate import Checkpoint as Checkpoint
-from pykraft.log_tools.locate import base_offset, log_files
+from pykraft.log_tools.errors import (
+    EARLY_REMEDY,
+    ContradictionError,
+    DamagedLogError,
+    NotALogError,
+    PointError,
+    RecordError,
+    log,
+    warn_once,
+)
+from pykraft.log_tools.locate import Checkpoint, base_offset, log_files
 from pykraft.log_tools.seek import first_batch, last_batch, next_batch
 from pykraft.log_tools.text.source import coverage_of, files_as_read
 from pykraft.log_tools.tolerance import tolerant_batch_of

@@ -15,8 +15,7 @@ from pykraft.log_tools.diagnosis.problems import Finding
 from pykraft.log_tools.diagnosis.report import diagnose
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import LogRecord as LogRecord
-from pykraft.log_tools.reader import Point, Progress, StoredLog
+from pykraft.log_tools.reader import LogRecord, Point, Progress, StoredLog
 from pykraft.log_tools.stats import Share, stats
 
 

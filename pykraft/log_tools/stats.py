@@ -13,9 +13,10 @@ from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.log.batch import Batch, ControlRecordType
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log_tools.changes import broker_of
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.formatting import HOUR_MS, clock
 from pykraft.log_tools.points import NEVER, Window
-from pykraft.log_tools.reader import NotALogError, Progress, StoredLog
+from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.log_tools.record_bytes import KIND
 from pykraft.log_tools.record_text import UnreadableRecordError, frame_of, type_name
 from pykraft.log_tools.unknown_types import SKIPPED

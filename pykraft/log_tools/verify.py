@@ -26,8 +26,8 @@ from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log.segment import read_chunks
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.errors import RecordError
-from pykraft.log_tools.locate import base_offset
-from pykraft.log_tools.reader import Checkpoint, LoggedBatch, Progress, StoredLog, is_unfinished
+from pykraft.log_tools.locate import Checkpoint, base_offset
+from pykraft.log_tools.reader import LoggedBatch, Progress, StoredLog, is_unfinished
 from pykraft.log_tools.tolerance import tolerant_batch_of
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message

@@ -29,6 +29,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple
 
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
@@ -41,7 +42,6 @@ from pykraft.migration.operations import ZkOperationType
 from pykraft.migration.states import EMPTY, MigrationDriverState, Trigger, next_state
 from pykraft.migration.term import Term
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
-from pykraft.security.settings import SecurityProtocol
 from pykraft.zookeeper.port import UNKNOWN_VERSION
 
 POLL_BACKOFF_INITIAL_MS: Final = 100

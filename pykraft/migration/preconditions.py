@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from pykraft.common.wording import some
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.log_lines import LogLine
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
@@ -16,7 +17,6 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.security.settings import SecurityProtocol
 from pykraft.zookeeper import znodes
 
 _OLDER_LOG_ADVICE: Final = (

@@ -19,7 +19,8 @@ from pykraft.lab.cluster import Lab
 from pykraft.migration.preconditions import RESTART_BROKERS
 from pykraft.migration_tools.findings import blockers
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.runner import Outcome, PhaseTotals, Reporter, RunResult
+from pykraft.migration_tools.orchestrator.progress import Reporter
+from pykraft.migration_tools.orchestrator.runner import Outcome, PhaseTotals, RunResult
 from pykraft.migration_tools.orchestrator.steps import GOALS
 from pykraft.rehearsal import simulated_behaviour
 from pykraft.rehearsal.source import Source

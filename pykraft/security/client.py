@@ -11,14 +11,14 @@ from typing import Final, TypeAlias
 
 from pykraft.common.java.text import is_true
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.config.listeners import parse_protocol
+from pykraft.config.listeners import SecurityProtocol, parse_protocol
 from pykraft.security.kerberos import ServicePrincipal, kerberos_client
 from pykraft.security.kerberos_names import service_host
 from pykraft.security.kerberos_settings import Renewal, service_name
 from pykraft.security.login_contexts import KERBEROS_MODULE, find_context, require_context
-from pykraft.security.sasl import Messages as Messages
+from pykraft.security.sasl import Messages
 from pykraft.security.scram import HASHES, scram_client
-from pykraft.security.settings import LOGIN_FILE, SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.settings import LOGIN_FILE, SecurityError, SecuritySettings
 from pykraft.security.support import Scope, refuse_unsupported
 from pykraft.security.tls_contexts import client_context
 

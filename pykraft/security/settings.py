@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from pykraft.common.user_files import MIB, UserFileError, read_bytes
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
-from pykraft.config.listeners import SecurityProtocol as SecurityProtocol
 from pykraft.errors import PykraftError
 
 ANONYMOUS: Final = "User:ANONYMOUS"

@@ -12,10 +12,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.errors import require_extra
 from pykraft.security.certificate_names import certificate_names
 from pykraft.security.key_stores import load_own_certificate, load_trusted_certificates
-from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.settings import SecurityError, SecuritySettings
 from pykraft.security.support import Scope, refuse_unsupported
 
 log = logging.getLogger(__name__)

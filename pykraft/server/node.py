@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pykraft.common.address import HostPort
 from pykraft.common.written_files import naming
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.controller_registration import missing_registration
@@ -34,7 +35,7 @@ from pykraft.raft.events import LeaderChanged
 from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_set import ReplicaKey, VoterNode
 from pykraft.security.client import ClientSecurity
-from pykraft.security.settings import SecurityError, SecurityProtocol
+from pykraft.security.settings import SecurityError
 from pykraft.security.support import check_listener
 from pykraft.server.announcer import Announcer
 from pykraft.server.clock import wall_clock

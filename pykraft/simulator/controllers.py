@@ -11,7 +11,8 @@ from typing import Any, ClassVar, Final, Protocol, cast
 
 import trio
 
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ConfiguredVoter, ControllerConfig
+from pykraft.config.listeners import ConfiguredVoter
+from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
 from pykraft.gate import Gate
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import Endpoint

@@ -95,7 +95,8 @@ __all__ = [
 ]
 
 if TYPE_CHECKING:
-    from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+    from pykraft.broker.broker import SimulatedBroker
+    from pykraft.broker.state import SimulatedBrokerError
     from pykraft.chaos.findings import Finding
     from pykraft.chaos.report import ChaosReport
     from pykraft.config.errors import ConfigError

@@ -13,7 +13,7 @@ from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import properties_text
 from pykraft.config.setting_text import setting_texts
 from pykraft.controller.known_keys import check_keys
-from pykraft.lab.cluster import free_port
+from pykraft.lab.ports import free_port
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.server.services import Services
 

@@ -18,10 +18,11 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from pykraft.broker import broker as in_memory_broker
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, server_of
+from pykraft.broker.broker import SimulatedBroker, server_of
 from pykraft.broker.endpoints import NODE_LISTENER
 from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.broker.storage.record_batch import encode_with_headers
 from pykraft.chaos.faults import fault_named
 from pykraft.chaos.schedule import Schedule, load_schedule

@@ -13,7 +13,8 @@ import pytest
 import trio
 
 import pykraft.testing
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.log.batch import iter_headers
 from pykraft.protocol import frame
 from pykraft.protocol.api import ApiKey

@@ -4,7 +4,8 @@ import socket
 
 import pytest
 
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.common.address import HostPort
 from pykraft.faults.errors import FaultError
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData

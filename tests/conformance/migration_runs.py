@@ -12,7 +12,7 @@ import trio
 
 import pykraft.testing
 from pykraft.conformance.case import Option
-from pykraft.conformance.controller.migration import GROUP
+from pykraft.conformance.controller.migration.steps import GROUP
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Result
 from pykraft.conformance.runner import Selection, run

@@ -17,9 +17,10 @@ from pykraft.cli.conformance import controller as controller_command
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Case, Mutant, Option, defect
 from pykraft.conformance.controller import renewals, target
-from pykraft.conformance.controller.migration import GROUP, fencing, steps
+from pykraft.conformance.controller.migration import fencing, steps
 from pykraft.conformance.controller.migration import run as migration_run
 from pykraft.conformance.controller.migration.mutants import miscopies, omits
+from pykraft.conformance.controller.migration.steps import GROUP
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.terminal import details

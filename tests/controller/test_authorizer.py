@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pykraft.config.errors import ConfigError
 from pykraft.controller.alter_configs import alter_configs, incremental_alter_configs
 from pykraft.controller.authorizer import (
     CLUSTER_NAME,
@@ -20,7 +21,7 @@ from pykraft.controller.authorizer import (
     host_text,
     is_in_range,
 )
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ConfigError, ControllerConfig
+from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
 from pykraft.controller.describe_cluster import describe_cluster
 from pykraft.controller.describe_configs import describe_configs
 from pykraft.controller.errors import ApiError

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from pykraft.config.errors import ConfigError
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.controller_config import SETTINGS, ConfigError, ControllerConfig, parse_setting
-from pykraft.security.settings import SecurityProtocol
+from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig, parse_setting
 
 OWN_DEFAULTS = {
     "node.id": 1,

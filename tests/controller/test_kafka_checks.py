@@ -5,10 +5,10 @@ The tests in `tests/with_kafka/oracle` compare these checks with Kafka's own.
 
 import pytest
 
-from pykraft.config.errors import UnknownValueError
+from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import dynamic_config_problem
-from pykraft.controller.configs.controller_config import ConfigError, ControllerConfig
+from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.kafka_checks import invalid_values, kafka_rejection_reasons
 from pykraft.controller.configs.validators import validator
 from pykraft.controller.known_keys import check_keys

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from pykraft.config.errors import ConfigError
 from pykraft.controller.activation import ActivationError, activation_records
-from pykraft.controller.configs.controller_config import ConfigError, ControllerConfig
+from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
 from pykraft.controller.features import UpgradeType, update_features, upgrades_quorum
 from pykraft.controller.registration import register_broker

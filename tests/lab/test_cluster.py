@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from pykraft.lab import nodes
-from pykraft.lab.cluster import HOST, Lab, PykraftNode, ZooKeeperNode
+from pykraft.lab.cluster import Lab, PykraftNode, ZooKeeperNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.nodes import serves_zookeeper
+from pykraft.lab.ports import HOST
 from pykraft.lab.process import EventProcess, Process
 
 SERVING = b"Zookeeper version: 3.8.4\nLatency min/avg/max: 0/0.0/0\nMode: standalone\nNode count: 5\n"

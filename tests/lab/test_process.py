@@ -12,10 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.lab.cluster import free_port
 from pykraft.lab.errors import LabError
 from pykraft.lab.nodes import LOST_THREAD
-from pykraft.lab.ports import PORTS
+from pykraft.lab.ports import PORTS, free_port
 from pykraft.lab.process import EventProcess, JsonProcess, LogReader, Process
 from tests.support import waiting
 

@@ -8,7 +8,8 @@ import tempfile
 from pathlib import Path
 
 import pykraft
-from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
+from pykraft.lab.cluster import Lab, new_cluster_id
+from pykraft.lab.ports import HOST, free_port
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY

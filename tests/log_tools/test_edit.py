@@ -17,8 +17,9 @@ from pykraft.log.errors import CorruptLogError
 from pykraft.log.segment import iter_file, segment_name
 from pykraft.log_tools.difference import differences
 from pykraft.log_tools.edit import Edits, edit
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.reader import NotALogError, StoredLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.verify import Verifier
 from pykraft.protocol.messages import voters_record
 from pykraft.protocol.messages.voters_record import VotersRecord

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pykraft.log.batch import CONTROL_ATTRIBUTE, CRC_START, batch_crc, encode_batch
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.explain import batch_bytes, explain
-from pykraft.log_tools.reader import NotALogError
 from tests.log_tools.samples import CONTROLLER_LOG, RELEASES, recorded
 
 

@@ -8,10 +8,10 @@ import pykraft
 from pykraft.log.checkpoint import CheckpointWriter
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.segment import segment_name
+from pykraft.log_tools.errors import DamagedLogError
 from pykraft.log_tools.follow import follow
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import DamagedLogError
 from tests.log_tools.logs import Log, config
 
 BROKER = 4

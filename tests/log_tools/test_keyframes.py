@@ -12,10 +12,11 @@ import pytest
 from pykraft.image.delta import KEYED, MetadataDelta
 from pykraft.log.segment import segment_name
 from pykraft.log_tools import keyframes as history
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.keyframes import History
 from pykraft.log_tools.playback import Step
-from pykraft.log_tools.reader import NotALogError, StoredLog
+from pykraft.log_tools.reader import StoredLog
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, recorded
 
 

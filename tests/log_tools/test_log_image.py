@@ -15,8 +15,9 @@ from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log.errors import CorruptLogError
 from pykraft.log_tools.bisection import Images, bisect, candidates, good_point
 from pykraft.log_tools.difference import ABSENT, differences
+from pykraft.log_tools.errors import NotALogError, PointError, RecordError
 from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.reader import NotALogError, PointError, RecordError, StoredLog
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord

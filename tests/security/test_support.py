@@ -5,6 +5,7 @@ import pytest
 import pykraft.testing
 from pykraft.config.errors import UnknownValueError
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
@@ -12,7 +13,7 @@ from pykraft.security import kerberos, kerberos_server, support
 from pykraft.security.client import ClientSecurity
 from pykraft.security.login_contexts import KERBEROS_MODULE, PLAIN_MODULE
 from pykraft.security.mechanisms import ListenerMechanisms
-from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.settings import SecurityError, SecuritySettings
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.server.network.listener_security import ListenerSecurity
 from tests.security.bearer_cases import LISTENER, OWN, listener_settings, public_key

@@ -11,9 +11,10 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.security import jks, key_stores
 from pykraft.security.certificate_names import certificate_names
-from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.settings import SecurityError, SecuritySettings
 from pykraft.security.tls_contexts import check_rotation, client_context, server_context
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from tests.security.certificates import HOST, KEY_PASSWORD, LONG_AGO, STORE_PASSWORD, STORES, authority, key_file

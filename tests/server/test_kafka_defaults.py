@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from pykraft.cli import launched
 from pykraft.cli.main import parse
 from pykraft.config.errors import ConfigError
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import SETTINGS, parse_setting
 from pykraft.controller.configs.release_definitions import broker_definitions
@@ -17,7 +18,7 @@ from pykraft.security import support
 from pykraft.security.kerberos_settings import Renewal
 from pykraft.security.oauth import TokenValidator
 from pykraft.security.provider_keys import ProviderKeys
-from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.settings import SecurityError, SecuritySettings
 from pykraft.security.tls_contexts import client_context, server_context
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.server import kafka_defaults

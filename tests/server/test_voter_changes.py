@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from pykraft.controller.releases import EVERY_FEATURE
-from pykraft.lab.cluster import free_port
+from pykraft.lab.ports import free_port
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData, Listener
 from pykraft.protocol.messages.broker_registration_request import Feature

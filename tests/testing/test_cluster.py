@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.broker.broker import SimulatedBrokerError
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.config.errors import ConfigError
 from pykraft.faults.errors import FaultError, UnmetRuleError
 from pykraft.lab.ports import free_port

@@ -13,7 +13,7 @@ import trio
 
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
-from pykraft.controller.configs.controller_config import ConfigError
+from pykraft.config.errors import ConfigError
 from pykraft.faults.errors import FaultError
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.protocol.uuids import uuid_from_text

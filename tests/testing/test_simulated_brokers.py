@@ -7,7 +7,8 @@ from functools import partial
 
 import pytest
 
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running, server_of
+from pykraft.broker.broker import SimulatedBroker, running, server_of
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.common.address import HostPort
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers

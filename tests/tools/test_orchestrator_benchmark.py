@@ -3,8 +3,9 @@
 import pytest
 
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.image.model import ZkMigrationState
-from pykraft.lab.cluster import HOST
+from pykraft.lab.ports import HOST
 from pykraft.migration_tools.behaviour.listener import Listener
 from pykraft.migration_tools.orchestrator.broker_views import ListeningBrokers
 from pykraft.migration_tools.orchestrator.following import SAMPLED_TOPICS_MAX
@@ -15,7 +16,6 @@ from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
-from pykraft.security.settings import SecurityProtocol
 from pykraft.zookeeper.znodes import Controller
 from tests.migration_tools.images import broker, image_of
 from tools.benchmarks import orchestrator

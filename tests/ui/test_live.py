@@ -13,7 +13,8 @@ import pytest
 from playwright.sync_api import expect
 
 import pykraft.testing
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.testing import Quorum
 from pykraft.ui import page_process
 from pykraft.ui.cluster_page import ClusterPage

@@ -12,7 +12,8 @@ from kazoo import exceptions as kazoo_errors
 from kazoo.protocol.serialization import CloseInstance
 from trio.testing import wait_all_tasks_blocked
 
-from pykraft.lab.cluster import Node, free_port
+from pykraft.lab.cluster import Node
+from pykraft.lab.ports import free_port
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperKerberos
 from pykraft.zookeeper import kazoo_port
 from pykraft.zookeeper.errors import (

@@ -18,9 +18,10 @@ from typing import Any, Final
 from kazoo.client import KazooClient
 
 from pykraft.broker.broker import SimulatedBroker, running
-from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
+from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import zookeeper_client
+from pykraft.lab.ports import HOST
 from pykraft.lab.watch import Watch
 from pykraft.log.batch import iter_batches
 from pykraft.protocol import frame

@@ -10,7 +10,8 @@ import sys
 import time
 
 from pykraft.lab import jars
-from pykraft.lab.cluster import HOST, Lab, new_cluster_id
+from pykraft.lab.cluster import Lab, new_cluster_id
+from pykraft.lab.ports import HOST
 from pykraft.lab.quorum import PYKRAFT, Quorum
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.messages.incremental_alter_configs_request import (

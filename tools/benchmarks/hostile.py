@@ -34,8 +34,9 @@ from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.client.metadata_log import FETCH_BYTES
 from pykraft.image.model import ResourceType
 from pykraft.lab import jars
-from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
+from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
+from pykraft.lab.ports import HOST
 from pykraft.log.batch import iter_headers, whole_batches
 from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData

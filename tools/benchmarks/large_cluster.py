@@ -20,9 +20,10 @@ from kazoo.client import KazooClient
 
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.lab import jars
-from pykraft.lab.cluster import HOST, Lab, Node, PykraftNode
+from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import zookeeper_client
+from pykraft.lab.ports import HOST
 from pykraft.lab.process import LogReader
 from pykraft.lab.quorum import PYKRAFT, Quorum
 from pykraft.lab.watch import Watch

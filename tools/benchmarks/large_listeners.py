@@ -12,7 +12,7 @@ import trio
 
 from pykraft.common.ports import open_listeners
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.lab.cluster import HOST
+from pykraft.lab.ports import HOST
 from pykraft.migration_tools.orchestrator.following import SAMPLED_TOPICS_MAX, hosted_topics
 from pykraft.protocol.api import ApiKey, spec
 from pykraft.protocol.errors import ErrorCode

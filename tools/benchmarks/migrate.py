@@ -16,8 +16,9 @@ from pathlib import Path
 
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.lab import jars
-from pykraft.lab.cluster import HOST, Lab, Node
+from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.errors import LabError
+from pykraft.lab.ports import HOST
 from pykraft.lab.watch import Status, Watch
 from pykraft.log.batch import Batch, iter_batches
 from pykraft.protocol.record_frame import decode_record

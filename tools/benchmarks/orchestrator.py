@@ -25,8 +25,8 @@ from pykraft.client.metadata_log import fetch_request, set_replica
 from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.lab import jars
-from pykraft.lab.cluster import HOST
 from pykraft.lab.facts import zookeeper_client
+from pykraft.lab.ports import HOST
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.protocol.api import ApiKey
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json

@@ -17,8 +17,9 @@ from pathlib import Path
 
 import pykraft
 from pykraft.lab import jars
-from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
+from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
+from pykraft.lab.ports import HOST
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.transport import BlockingConnection

@@ -18,7 +18,8 @@ from typing import Final
 import trio
 
 from pykraft.lab import jars
-from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
+from pykraft.lab.cluster import Lab, Node, new_cluster_id
+from pykraft.lab.ports import HOST
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData

@@ -27,7 +27,8 @@ from urllib.request import ProxyHandler, build_opener
 from playwright.sync_api import Browser, Page, ViewportSize, sync_playwright
 
 from pykraft import open_log
-from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
+from pykraft.lab.cluster import Lab, new_cluster_id
+from pykraft.lab.ports import HOST, free_port
 from pykraft.log.batch import encode_batch
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord

@@ -14,8 +14,9 @@ from typing import Final
 from pykraft.broker import settings as broker
 from pykraft.broker.registry import handled_apis
 from pykraft.broker.unsupported import REJECTED_APIS
+from pykraft.config.errors import ConfigError
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.controller_config import SETTINGS, ConfigError, ControllerConfig
+from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
 from pykraft.controller.configs.group_definitions import group_config_definitions
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.known_keys import KNOWN

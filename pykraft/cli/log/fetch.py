@@ -13,7 +13,8 @@ from pykraft.cli.log.live import fetched
 from pykraft.common.progress import Bar
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log.new_directory import new_log_directory
-from pykraft.log_tools.reader import DamagedLogError, StoredLog
+from pykraft.log_tools.errors import DamagedLogError
+from pykraft.log_tools.reader import StoredLog
 
 
 def add_fetch(parser: argparse.ArgumentParser) -> None:

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from pykraft.common.address import HostPort
 from pykraft.common.java.numbers import parse_integer
 from pykraft.common.java.text import is_true, trim
-from pykraft.config.errors import ConfigError as ConfigError
-from pykraft.config.errors import UnknownValueError
+from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, parse_boolean, parse_long
 from pykraft.config.listeners import (
     HOST_PATTERN,
+    ConfiguredVoter,
     SecurityProtocol,
     parse_listener_names,
     parse_names,
@@ -29,7 +29,6 @@ from pykraft.config.listeners import (
     parse_servers,
     parse_voters,
 )
-from pykraft.config.listeners import ConfiguredVoter as ConfiguredVoter
 from pykraft.config.values import ConfigType
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.kafka_checks import invalid_values, kafka_rejection_reasons, out_of_range

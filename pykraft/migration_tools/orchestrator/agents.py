@@ -28,7 +28,8 @@ from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.lock import DeniedError, explaining_denial, read_state, update_state
 from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError, ManagedNode
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, SettingsError
-from pykraft.migration_tools.orchestrator.runner import Outcome, Reporter, Runner, approve_all
+from pykraft.migration_tools.orchestrator.progress import Reporter
+from pykraft.migration_tools.orchestrator.runner import Outcome, Runner, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
 from pykraft.migration_tools.orchestrator.steps import GOALS, Step
 from pykraft.migration_tools.orchestrator.tightening import due_acls, tighten

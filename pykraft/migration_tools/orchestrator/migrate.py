@@ -20,7 +20,7 @@ from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.lock import read_state, update_state
 from pykraft.migration_tools.orchestrator.node_properties import Mode, SettingsError
 from pykraft.migration_tools.orchestrator.plan import read_plan
-from pykraft.migration_tools.orchestrator.progress import Progress
+from pykraft.migration_tools.orchestrator.progress import Progress, Reporter
 from pykraft.migration_tools.orchestrator.runner import (
     NORMAL_RESTART_S,
     TIMEOUT_S,
@@ -28,7 +28,6 @@ from pykraft.migration_tools.orchestrator.runner import (
     ApprovalScope,
     Approver,
     Outcome,
-    Reporter,
     Runner,
     RunResult,
     describe_differences,

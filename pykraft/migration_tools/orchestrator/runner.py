@@ -23,8 +23,7 @@ from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.managed_node import CommandError
 from pykraft.migration_tools.orchestrator.node_change import NodeChange
 from pykraft.migration_tools.orchestrator.node_properties import Mode
-from pykraft.migration_tools.orchestrator.progress import Progress, as_warning
-from pykraft.migration_tools.orchestrator.progress import Reporter as Reporter
+from pykraft.migration_tools.orchestrator.progress import Progress, Reporter, as_warning
 from pykraft.migration_tools.orchestrator.steps import (
     DISCARD_LOG,
     FINALIZED,

@@ -38,6 +38,7 @@ from typing import Final, Protocol, TypeAlias, TypeVar
 
 import trio
 
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.migration_differences import Difference
 from pykraft.gate import Gate, NoResponseError, is_sequel
 from pykraft.image.delta import MetadataDelta
@@ -60,7 +61,6 @@ from pykraft.protocol.messages.leader_and_isr_response import LeaderAndIsrRespon
 from pykraft.protocol.messages.stop_replica_response import StopReplicaResponseData
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 from pykraft.security.client import ClientSecurity
-from pykraft.security.settings import SecurityProtocol
 from pykraft.server.migration.broker_errors import BrokerErrors, ControlResponse, is_rejected_full
 from pykraft.server.migration.kept_requests import KeptRequests
 from pykraft.server.migration.request_batches import Batch, Queued

@@ -11,7 +11,8 @@ from typing import Final
 
 import trio
 
-from pykraft.controller.configs.controller_config import ConfigError, ControllerConfig
+from pykraft.config.errors import ConfigError
+from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import broker_configs
 from pykraft.errors import PykraftError
 from pykraft.image.delta import MetadataDelta

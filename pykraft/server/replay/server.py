@@ -17,6 +17,7 @@ import msgspec
 import trio
 
 from pykraft.common.address import HostPort
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
@@ -46,7 +47,6 @@ from pykraft.raft import responses, snapshot_requests, voter_set
 from pykraft.raft.divergence import Valid, Verdict, fetch_verdict
 from pykraft.raft.events import RaftRequest, RaftResponse
 from pykraft.raft.requests import FETCH_BYTES_MAX
-from pykraft.security.settings import SecurityProtocol
 from pykraft.server.clock import wall_clock
 from pykraft.server.events import Emit
 from pykraft.server.network.connection_limits import ConnectionLimits

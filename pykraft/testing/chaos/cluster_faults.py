@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from pykraft.broker.broker import SimulatedBrokerError
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
 from pykraft.testing.chaos.application import Application

@@ -8,10 +8,10 @@ from contextlib import suppress
 from functools import partial, singledispatchmethod
 from typing import Final, NamedTuple
 
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, clients_of
+from pykraft.broker.broker import SimulatedBroker, clients_of
 from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.network.conditions import Conditions
-from pykraft.broker.state import known_release
+from pykraft.broker.state import SimulatedBrokerError, known_release
 from pykraft.chaos import faults as f
 from pykraft.chaos.harms import Impairment, NoEffect
 from pykraft.common.polling import poll

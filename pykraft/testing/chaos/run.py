@@ -19,7 +19,8 @@ from typing import Final
 
 import msgspec
 
-from pykraft.broker.broker import SimulatedBrokerError, clients_of
+from pykraft.broker.broker import clients_of
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.chaos.catch_up import CATCH_UPS_MAX, CatchUp, Phase
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.faults import Fault, RestartApplication, Seconds, converted

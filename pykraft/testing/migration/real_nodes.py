@@ -12,9 +12,10 @@ from msgspec.structs import replace
 
 from pykraft.config.properties import LATIN_1, Properties
 from pykraft.lab import releases
-from pykraft.lab.cluster import BROKER_HEAP_MB, HOST, Config, Lab, Node, PykraftNode, free_port
-from pykraft.lab.configs import properties_text
+from pykraft.lab.cluster import BROKER_HEAP_MB, Lab, Node, PykraftNode
+from pykraft.lab.configs import Config, properties_text
 from pykraft.lab.jvm import jvm_command
+from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import EventProcess, Process
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.migration_tools.orchestrator.node_properties import Kind, parse

@@ -19,7 +19,8 @@ from pykraft.migration_tools.orchestrator import checks
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses
-from pykraft.migration_tools.orchestrator.runner import Approver, Reporter, Runner, RunResult, approve_all
+from pykraft.migration_tools.orchestrator.progress import Reporter
+from pykraft.migration_tools.orchestrator.runner import Approver, Runner, RunResult, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, not_registered
 from pykraft.migration_tools.orchestrator.steps import GOALS
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts

@@ -20,8 +20,9 @@ from pykraft.client.quorum import NodeRequestError, connected
 from pykraft.config.properties import Properties, properties_text
 from pykraft.image.model import ResourceType
 from pykraft.lab import tools
-from pykraft.lab.cluster import HOST, Node, free_port
+from pykraft.lab.cluster import Node
 from pykraft.lab.jvm import jvm_command
+from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
 from pykraft.lab.security import Security
 from pykraft.migration_tools.orchestrator.plan import read_plan

@@ -17,7 +17,8 @@ from confluent_kafka.admin import AdminClient, OffsetSpec
 from pykraft.cli.main import main
 from pykraft.lab import tools
 from pykraft.lab.admin import AdminShell
-from pykraft.lab.cluster import HOST, Lab, free_port
+from pykraft.lab.cluster import Lab
+from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.readiness import STARTED
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
 from pykraft.protocol.messages.describe_configs_response import DescribeConfigsResponseData

@@ -9,8 +9,9 @@ from pathlib import Path
 
 from pykraft.config.properties import Properties
 from pykraft.lab import jars, tools
-from pykraft.lab.cluster import HOST, Lab, Node, free_port
+from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.jvm import jvm_command
+from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
 from pykraft.migration_tools.orchestrator.plan import read_plan
 

@@ -15,8 +15,9 @@ import trio
 from pykraft.client.handover import ClusterFacts, read_facts
 from pykraft.client.quorum import NodeRequestError
 from pykraft.image.model import ZkMigrationState
-from pykraft.lab.cluster import HOST, Lab, Node, new_cluster_id
+from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.facts import read_tree
+from pykraft.lab.ports import HOST
 from pykraft.lab.quorum import Quorum
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData

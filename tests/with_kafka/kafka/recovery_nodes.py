@@ -13,9 +13,10 @@ from string import Template
 
 from pykraft.broker.storage.record_batch import split_batches
 from pykraft.lab import jars, tools
-from pykraft.lab.cluster import HOST, free_port, new_cluster_id
+from pykraft.lab.cluster import new_cluster_id
 from pykraft.lab.configs import properties_text
 from pykraft.lab.jvm import jvm_command
+from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
 from pykraft.log.batch import read_header
 from tests.client_libraries.raw_records import batch, fetch, list_offset, produce, values

@@ -22,8 +22,9 @@ import pytest
 from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminError, AdminShell
 from pykraft.lab.clients import Workload
-from pykraft.lab.cluster import HOST, Lab, Node, PykraftNode, free_port
+from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.facts import LogImage, differences, facts_of_tree, read_tree, zookeeper_client
+from pykraft.lab.ports import HOST, free_port
 from pykraft.log.batch import ControlRecordType
 from pykraft.log.checkpoint import iter_checkpoint
 from pykraft.protocol.messages import voters_record

@@ -14,7 +14,8 @@ import pykraft.testing
 from pykraft.lab import jars
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.clients import Workload
-from pykraft.lab.cluster import HOST, Lab, free_port
+from pykraft.lab.cluster import Lab
+from pykraft.lab.ports import HOST, free_port
 from tests.lab.helpers import WORKLOAD_RATE, require_whole
 from tests.with_kafka.kafka.own_process import CONTROLLER_ID, DEADLINE_S, TOPIC, partitions, until
 

@@ -12,7 +12,8 @@ from typing import Any, Final
 from pykraft.journal.file import read_journal
 from pykraft.journal.request import Request
 from pykraft.lab.admin import AdminError, AdminShell
-from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
+from pykraft.lab.cluster import Lab, new_cluster_id
+from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
 from tests.support.command import PYKRAFT
 

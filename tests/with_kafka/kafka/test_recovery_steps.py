@@ -11,8 +11,9 @@ from kazoo.client import KazooClient
 import pykraft
 from pykraft.cli.main import main
 from pykraft.lab import jars, tools
-from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
+from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.facts import read_tree
+from pykraft.lab.ports import HOST, free_port
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from tests.log_tools.plain_client import PlainClient, eventually

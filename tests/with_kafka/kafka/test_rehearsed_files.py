@@ -6,7 +6,7 @@ import socket
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.lab.cluster import HOST
+from pykraft.lab.ports import HOST
 from tests.rehearsal.secured_cluster import write_cluster
 
 

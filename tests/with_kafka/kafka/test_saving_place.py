@@ -5,7 +5,8 @@ import shutil
 import pytest
 
 from pykraft.lab import jars, tools
-from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
+from pykraft.lab.cluster import Lab, new_cluster_id
+from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from tests.log_tools.plain_client import PlainClient, eventually
 

@@ -11,8 +11,9 @@ import pytest
 
 from pykraft.image.model import ZkMigrationState
 from pykraft.lab import tools
-from pykraft.lab.cluster import Lab, free_port
+from pykraft.lab.cluster import Lab
 from pykraft.lab.jars import DEFAULT_VERSION, release
+from pykraft.lab.ports import free_port
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.testing import controller
 from pykraft.testing.real_kafka import kafka_cluster, require_kafka

@@ -20,8 +20,9 @@ from confluent_kafka import ElectionType, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]  # it is there
 
 from pykraft.lab.clients import Workload
-from pykraft.lab.cluster import HOST, Lab, Node, free_port
+from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.errors import LabError
+from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.transport import BlockingConnection

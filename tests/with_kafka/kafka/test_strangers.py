@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
+from pykraft.lab.cluster import Lab, new_cluster_id
+from pykraft.lab.ports import HOST, free_port
 from tests.security import strangers
 
 

@@ -13,8 +13,9 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from pathlib import Path
 
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running, server_of
+from pykraft.broker.broker import SimulatedBroker, running, server_of
 from pykraft.broker.settings import check_settings
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.controller.configs.controller_config import SETTINGS, STANDARD_AUTHORIZER

@@ -11,7 +11,8 @@ from typing import Any, Final, TypeAlias
 
 import trio
 
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.common.address import HostPort
 from pykraft.common.polling import async_poll
 from pykraft.conformance.case import FailedError, SkippedError, expect_errors, if_possible, require, setting_up
