@@ -6,7 +6,7 @@ password of a plugin. Source: KafkaConfigSchema.isSensitive, KafkaConfig.maybeSe
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, lru_cache
 from typing import Final
 
 from pykraft.controller.configs.broker_definitions import broker_config_type
@@ -22,6 +22,7 @@ SECRET_FIELDS: Final = frozenset({"auth_bytes", "hmac", "salt", "salted_password
 """Fields that are secret in every message and record that has them."""
 
 
+@lru_cache(maxsize=1024)
 def is_secret_config(resource_type: int, name: str) -> bool:
     """Return whether the value of a config is secret. The settings of a server.properties have the type BROKER."""
     if resource_type == ResourceType.BROKER:

@@ -77,8 +77,8 @@ class Dump(ABC):
         """Return the text that precedes the first batch. Raises NotALogError, OSError."""
 
     @abstractmethod
-    def batch(self, header: BatchHeader, position: int, batch: bytes) -> str:
-        """Return the text that precedes the records of a batch."""
+    def batch(self, header: BatchHeader, position: int, batch: bytes, texts: Iterator[str]) -> Iterator[str]:
+        """Yield the text of a batch, given the `texts` of its records. Those may end with UnreadableError."""
 
     @abstractmethod
     def record(self, record: RawRecord, header: BatchHeader) -> Iterator[str]:
@@ -177,7 +177,9 @@ class Dump(ABC):
     def _batch(self, data: Buffer, position: int, header: BatchHeader) -> Iterator[str]:
         batch = data[position : position + header.size]
         self.damaged_batches += batch_crc(batch, 0, header.size) != header.crc
-        yield self.batch(header, position, batch)
+        yield from self.batch(header, position, batch, self._records(batch, header))
+
+    def _records(self, batch: bytes, header: BatchHeader) -> Iterator[str]:
         at, done, count = HEADER_SIZE, 0, header.record_count
         may_run = not header.is_control and not header.attributes & _NOT_FOR_RUNS
         while done < count or count < 0:
@@ -202,8 +204,9 @@ class Dump(ABC):
             return None
         offset = header.base_offset + done
         head, middle, tail, offsets = self.run_frame(run.shape, header)
+        lines = run.shape.lines(offsets=offsets, hides_secrets=self.release is None)
         try:
-            text = "".join(run.shape.lines(offsets=offsets)(batch[at:end], offset, head, middle, tail))
+            text = "".join(lines(batch[at:end], offset, head, middle, tail))
         except UnicodeDecodeError:
             return None
         self._track_offsets(offset, offset + run.records - 1)

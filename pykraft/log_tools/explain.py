@@ -74,12 +74,22 @@ def batch_bytes(paths: list[Path], offset: int) -> tuple[Path, int, bytes]:
 def explain(data: bytes) -> Iterator[Part]:
     """Yield each field of a batch with its bytes and meaning. An unreadable rest is yielded as an error part.
 
-    The bytes of secrets are zeroed, and so are unparsed bytes of a batch that may have a secret.
+    The bytes of secrets are zeroed, and so are unparsed bytes of a batch that may have a secret. The CRC of such a
+    batch is hidden too, since it would confirm a guess of the secret.
     """
     may_have_secrets = _SECRET_FRAME.search(data, HEADER_SIZE) is not None
-    for part in _parts(data):
-        is_unparsed = part.error or part.name == "(unknown)"
-        yield _hidden(part, 0, f"{part.value} {HIDDEN}".lstrip()) if is_unparsed and may_have_secrets else part
+    parts = [
+        _hidden(part, 0, f"{part.value} {HIDDEN}".lstrip())
+        if may_have_secrets and (part.error or part.name == "(unknown)")
+        else part
+        for part in _parts(data)
+    ]
+    has_secret = any(part.value.endswith(HIDDEN) for part in parts)
+    for part in parts:
+        if has_secret and part.name == "crc":
+            yield _hidden(part, 0, f"{HIDDEN} ({'WRONG' if 'WRONG' in part.value else 'right'})")
+        else:
+            yield part
 
 
 def _hidden(part: Part, kept_bytes: int, value: str = HIDDEN) -> Part:

@@ -22,8 +22,8 @@ class JsonDump(Dump):
     def begin(self) -> str:
         return ""
 
-    def batch(self, header: BatchHeader, position: int, batch: bytes) -> str:
-        return ""
+    def batch(self, header: BatchHeader, position: int, batch: bytes, texts: Iterator[str]) -> Iterator[str]:
+        return texts
 
     def plain_batch(self, header: BatchHeader, position: int, values: list[bytes], payloads: list[str]) -> str:
         about = _about(header)

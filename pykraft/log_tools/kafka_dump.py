@@ -2,6 +2,8 @@
 
 Source: core/.../tools/DumpLogSegments.scala (`dumpLog`). Releases differ in the records they know and in how they print
 control records. If Kafka's tool would fail with an exception, the output ends at the same point.
+
+If a secret is hidden, its batch has the CRC 0, since the real CRC would confirm a guess of the secret.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from pykraft.log_tools.dump import Dump, Progress, RunFrame
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.locate import base_offset, checkpoint_of
 from pykraft.log_tools.record_runs import RecordShape
-from pykraft.log_tools.record_text import DEFAULT_RELEASE, minor_of, payload, type_name
+from pykraft.log_tools.record_text import DEFAULT_RELEASE, HIDDEN_JSON, minor_of, payload, type_name
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
 
@@ -62,15 +64,23 @@ class KafkaDump(Dump):
     def begin(self) -> str:
         return head_line(self.path)
 
-    def batch(self, header: BatchHeader, position: int, batch: bytes) -> str:
-        return batch_line(header, position, batch)
+    def batch(self, header: BatchHeader, position: int, batch: bytes, texts: Iterator[str]) -> Iterator[str]:
+        read: list[str] = []
+        try:
+            read += texts
+        finally:  # Kafka's tool prints all that precedes an unreadable record.
+            yield batch_line(header, position, batch, has_crc=not self._hides_secret(read))
+            yield from read
+
+    def _hides_secret(self, texts: list[str]) -> bool:
+        return self.release is None and any(HIDDEN_JSON in each for each in texts)
 
     def plain_batch(self, header: BatchHeader, position: int, values: list[bytes], payloads: list[str]) -> str:
         offset, length, epoch, _, crc, _, last_delta, time_ms, max_time_ms, _, _, _, count = header
         text = (
             f"baseOffset: {offset} lastOffset: {offset + last_delta} count: {count}{_NO_PRODUCER}{epoch}"
             f"{_NO_ATTRIBUTES}{position} CreateTime: {max_time_ms} size: {length + LENGTH_OVERHEAD} magic: 2"
-            f" compresscodec: none crc: {crc} isvalid: true\n"
+            f" compresscodec: none crc: {0 if self._hides_secret(payloads) else crc} isvalid: true\n"
         )
         if self._skip:
             return text + "".join([f" payload: {{{each}\n" for each in payloads])
@@ -101,7 +111,10 @@ class KafkaDump(Dump):
         before_position = f" count: 1{_NO_PRODUCER}{series.leader_epoch}{_NO_ATTRIBUTES}"
         starts, lines = series.starts, []
         ends, offsets = [*starts[1:], starts[0] + series.size], map(str, range(series.base_offset, series.next_offset))
-        rows = zip(offsets, starts, ends, map(str, series.times), series.crcs, series.values, payloads, strict=True)
+        crcs: Iterable[int] = series.crcs
+        if self._hides_secret(payloads):
+            crcs = [0 if HIDDEN_JSON in each else crc for crc, each in zip(crcs, payloads, strict=True)]
+        rows = zip(offsets, starts, ends, map(str, series.times), crcs, series.values, payloads, strict=True)
         about = ""
         for offset, start, end, time, crc, value, each in rows:
             if not self._skip:
@@ -152,7 +165,7 @@ def head_line(path: Path) -> str:
     return f"Log starting offset: {base_offset(path)}\n"
 
 
-def batch_line(header: BatchHeader, position: int, batch: bytes) -> str:
+def batch_line(header: BatchHeader, position: int, batch: bytes, *, has_crc: bool = True) -> str:
     """Return kafka-dump-log's header line for a batch. Raises UnreadableError for an unknown compression codec."""
     attributes = header.attributes
     last_sequence = -1
@@ -170,7 +183,7 @@ def batch_line(header: BatchHeader, position: int, batch: bytes) -> str:
         f" isTransactional: {_java(bool(attributes & TRANSACTIONAL_ATTRIBUTE))}"
         f" isControl: {_java(header.is_control)} deleteHorizonMs: {horizon} position: {position}"
         f" {time_type}: {header.max_timestamp_ms} size: {header.size} magic: {header.magic}"
-        f" compresscodec: {compression_of(header)} crc: {header.crc} isvalid: {_java(is_valid)}\n"
+        f" compresscodec: {compression_of(header)} crc: {header.crc if has_crc else 0} isvalid: {_java(is_valid)}\n"
     )
 
 

@@ -19,13 +19,15 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from pykraft.common.java.numbers import java_double
+from pykraft.controller.secrets import is_secret_config
 from pykraft.log.batch import BATCH_RECORDS_MAX
 from pykraft.log.batch_walk import varint
 from pykraft.log_tools.compiled_json import BOOLEANS, TEXTS, UUIDS, Cached, base64_text
-from pykraft.log_tools.record_text import UnreadableRecordError, parse
-from pykraft.log_tools.secrets import WITH_SECRETS
+from pykraft.log_tools.record_text import HIDDEN_JSON, UnreadableRecordError, parse
 from pykraft.protocol.layout import FIXED
 from pykraft.protocol.record_frame import FRAME_BYTES
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.protocol.shapes import Part, Shaped, pattern, shape_of, sized
 
 RUN_MIN: Final = 4
@@ -55,7 +57,7 @@ class RecordShape:
         frame = [*range(delta_at), *range(delta_at + delta_size, self._body_at), self.size - 1]
         marks = [*((at, record[at]) for at in frame), *((self._body_at + at, byte) for at, byte in body.marks())]
         self._match = re.compile(pattern(sorted(marks), self.size), re.DOTALL).match
-        self._lines: dict[bool, Lines] = {}
+        self._lines: dict[tuple[bool, bool], Lines] = {}
 
     def count(self, batch: bytes, position: int, delta: int, left: int) -> int:
         """Count the consecutive records with this layout at `position`, up to `left`.
@@ -72,24 +74,25 @@ class RecordShape:
                 return 0
         return count
 
-    def lines(self, *, offsets: bool) -> Lines:
+    def lines(self, *, offsets: bool, hides_secrets: bool) -> Lines:
         """Return a compiled formatter for this layout: `(records, first offset, head, middle, tail) -> lines`.
 
         A line is head, offset, middle, the record's JSON and tail. Without `offsets`, it starts at middle.
         """
-        found = self._lines.get(offsets)
+        found = self._lines.get(key := (offsets, hides_secrets))
         if found is None:
-            found = self._lines[offsets] = _compiled(self._body, self._body_at, offsets)
+            found = self._lines[key] = _compiled(self._body, self._body_at, *key)
         return found
 
 
-def _compiled(body: Shaped, body_at: int, offsets: bool) -> Lines:
+def _compiled(body: Shaped, body_at: int, offsets: bool, hides_secrets: bool) -> Lines:
     fmt, variables, fields = f"{body_at}x", "", []
     for number, part in enumerate(body.parts):
         fmt += "x" * len(part.prefix) + part.fmt
         names = [f"v{number}_{item}" for item in range(part.length if part.field.is_array else bool(part.fmt))]
         variables += "".join(f"{name}, " for name in names)
-        fields.append(f'"{part.field.name}":{_json(part, names)}')
+        may_be_secret = hides_secrets and body.cls is ConfigRecord and part.field.attr == "value" and part.length > 0
+        fields.append(f'"{part.field.name}":{_CONFIG_VALUE if may_be_secret else _json(part, names)}')
     space: dict[str, Any] = {
         "BOOL": BOOLEANS,
         "TEXT": TEXTS,
@@ -97,6 +100,8 @@ def _compiled(body: Shaped, body_at: int, offsets: bool) -> Lines:
         "BASE64": base64_text,
         "FLOAT": java_double,
         "NUMBER": _NUMBERS,
+        "HIDDEN": HIDDEN_JSON,
+        "is_secret": is_secret_config,
         "known_number": _NUMBERS.get,
         "known_uuid": UUIDS.get,
         "rows": struct.Struct(f">{fmt}2x").iter_unpack,
@@ -124,6 +129,8 @@ def _json(part: Part, names: list[str]) -> str:
 
 _NUMBERS: Final = Cached[int](str)
 """Cached strings of broker ids, partition ids and epochs. A lookup takes half as long as formatting."""
+_CONFIG_VALUE: Final = "{HIDDEN if is_secret(v0_0, v2_0.decode()) else TEXT[v3_0.decode()]}"
+"""The source for the value of a ConfigRecord, whose fields are the resource's type and name, the key and the value."""
 _SCALARS: Final = {
     "bool": "{{BOOL[{}]}}",
     "float64": "{{FLOAT({})}}",
@@ -194,7 +201,7 @@ def _body(value: bytes, release: str | None) -> Shaped | None:
         message, version, read_as = parse(value, release)
     except UnreadableRecordError:
         return None
-    if message.FLEXIBLE_FROM != 0 or read_as != version or (release is None and isinstance(message, WITH_SECRETS)):
+    if message.FLEXIBLE_FROM != 0 or read_as != version or isinstance(message, UserScramCredentialRecord):
         return None
     if any(field.is_array and field.kind not in FIXED for field in sized(type(message), version)):
         return None

@@ -22,6 +22,7 @@ from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import AnyStruct, Message
 
 FRAME_VERSION: Final = 1
+HIDDEN_JSON: Final = f'"{HIDDEN}"'
 DEFAULT_RELEASE: Final = "3.9"
 """The release whose output is matched if none is chosen, for all that it can read in full."""
 _SHORT_MAX: Final = 32_767
@@ -110,9 +111,9 @@ def _has_structs(message: Message) -> bool:
 def data_text(parsed: Parsed, release: str | None) -> str:
     """Return the JSON text of a record's fields. Only the exact text of a `release` has the secrets."""
     message, to_text = parsed.message, json_of(type(parsed.message), parsed.read_as)
-    if release is not None or not isinstance(message, WITH_SECRETS):
-        return to_text(message)
-    return to_text(record_without_secrets(message)).replace(f'"{HIDDEN_BASE64}"', f'"{HIDDEN}"')
+    if release is None and type(message) in WITH_SECRETS and (shown := record_without_secrets(message)) is not message:
+        return to_text(shown).replace(f'"{HIDDEN_BASE64}"', HIDDEN_JSON)
+    return to_text(message)
 
 
 def payload(offset: int, value: bytes, release: str | None) -> str:

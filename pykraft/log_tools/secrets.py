@@ -33,12 +33,11 @@ HIDDEN_BASE64: Final = base64_text(HIDDEN_BYTES)
 
 
 def record_without_secrets(record: Record) -> Record:
-    """Return a copy of a record in which each secret is replaced by HIDDEN."""
-    names = SECRET_FIELDS.intersection(record.__struct_fields__)
-    changes: dict[str, object] = dict.fromkeys(names, HIDDEN_BYTES)
-    if isinstance(record, ConfigRecord) and record.value and is_secret_config(record.resource_type, record.name):
-        changes["value"] = HIDDEN
-    return replace(record, **changes)
+    """Return a record in which each secret is replaced by HIDDEN. The argument is not changed."""
+    if isinstance(record, ConfigRecord):
+        is_secret = record.value and is_secret_config(record.resource_type, record.name)
+        return replace(record, value=HIDDEN) if is_secret else record
+    return replace(record, **dict.fromkeys(SECRET_FIELDS.intersection(record.__struct_fields__), HIDDEN_BYTES))
 
 
 def encoded_without_secrets(value: bytes) -> bytes:

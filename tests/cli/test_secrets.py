@@ -1,6 +1,7 @@
 """Output that users share contains no secrets, no control characters and, with --anonymise, no addresses."""
 
 import json
+import re
 import shutil
 import stat
 
@@ -108,6 +109,19 @@ def test_a_dump_has_the_secrets_only_for_a_named_release_even_in_a_run_of_like_r
         file.write(batches(records, 8))
     assert output(capsys, "log", "dump", *form, log, code=0).count('"[hidden]"') == 105
     assert run("log", "dump", *form, "--release", "3.9", log).output.count('"918273"') == 101
+
+
+@pytest.mark.parametrize("command", ["dump", "explain", "explain --json"])
+@pytest.mark.parametrize(("batch_count", "record_count"), [(1, 1), (40, 1), (1, 2), (1, 40)])
+def test_nothing_in_the_output_confirms_a_guess_of_a_secret(command, batch_count, record_count, log, capsys):
+    def printed(name, value):
+        records = [(ConfigRecord(ResourceType.BROKER, "1", name, value), 0)] * record_count
+        path = log / "__cluster_metadata-0" / SEGMENT
+        path.write_bytes(b"".join(batches(records, at * record_count) for at in range(batch_count)))
+        return output(capsys, "log", *command.split(), log, *[0] * command.startswith("explain"), code=0)
+
+    assert printed("ssl.key.password", "1234") == printed("ssl.key.password", "4321")
+    assert not re.search("hidden|crc: 0 ", printed("num.io.threads", "1234"))
 
 
 @pytest.mark.integration
