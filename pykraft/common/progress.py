@@ -13,7 +13,10 @@ BAR_AFTER_S: Final = 2.0
 
 
 class Bar:
-    """A progress bar on a terminal's stderr, shown after `BAR_AFTER_S`. Call it with (done, total)."""
+    """A progress bar on a terminal's stderr, shown after `BAR_AFTER_S`. Call it with (done, total).
+
+    The label must be short, because a line that wraps cannot be replaced.
+    """
 
     def __init__(self, label: str) -> None:
         self._label = one_line(label)

@@ -17,8 +17,7 @@ Other commands read stored reports. `matrix` and its HTML `pages` compare them w
 
 These invariants hold:
 
-* A case id is never reused, because users keep ids in their known failures. `known` lists the cases that were added or
-  relaxed after a release, so that an upgrade does not fail such a list.
+* A case id is never reused, because users keep ids in their known failures.
 * `report.SUITE` rises when an existing case checks something else. A stored report keeps its own number.
 * Each case for a controller or a broker has a mutant: a fault with which it must fail.
 

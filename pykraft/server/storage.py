@@ -58,7 +58,7 @@ def open_storage(
             f"{directory} is in the metadata log of another data directory, and is not formatted: give {parent}, which"
             " a controller changes, or use `pykraft log serve` to replay the log unchanged"
         )
-    with Bar(f"Checking the log in {directory}") as bar:
+    with Bar("Checking the metadata log") as bar:
         opened = MetadataLog.open(
             directory,
             LogConfig(config.metadata_log_segment_bytes, config.metadata_log_segment_ms),

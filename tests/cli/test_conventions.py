@@ -1,4 +1,4 @@
-"""All commands spell flags consistently, keep the released spellings, and suggest corrections for typos."""
+"""All commands spell flags consistently, and suggest corrections for typos."""
 
 from __future__ import annotations
 

@@ -5,6 +5,7 @@ import sys
 import pytest
 
 from pykraft.common.progress import Bar
+from pykraft.testing import controller
 
 
 @pytest.fixture
@@ -33,3 +34,17 @@ def test_a_terminal_gets_the_bar_after_a_delay_and_a_blank_line_at_the_end(now, 
     *_, blank, rest = capsys.readouterr().err.split("\r")
     assert blank.isspace()
     assert rest == ""
+
+
+@pytest.mark.integration
+def test_the_bars_of_a_starting_controller_fit_a_line_whatever_its_directory(monkeypatch, capsys, tmp_path):
+    directory = tmp_path / ("long" * 20)
+    with controller(data_directory=directory):
+        pass
+    monkeypatch.setattr("pykraft.common.progress.BAR_AFTER_S", 0)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    with controller(data_directory=directory):
+        pass
+    bars = [line for line in capsys.readouterr().err.split("\r") if "%|" in line]
+    assert bars
+    assert max(map(len, bars)) < 80

@@ -257,7 +257,7 @@ def usage(*command: str) -> str:
 
 
 def options(*command: str) -> set[str]:
-    """The options that a command's help shows. Old spellings are not among them."""
+    """The options that a command's help shows."""
     return set(re.findall(r"(?<![\w-])--[a-z-]+", usage(*command)))
 
 

@@ -212,3 +212,20 @@ def test_wait_unfenced_times_out_if_the_broker_was_fenced_before_the_controller_
         broker.silent = False
         with pytest.raises(SimulatedBrokerError, match="timed out"):
             broker.wait_unfenced(0.2)
+
+
+@pytest.mark.integration
+def test_a_rule_selects_a_broker_with_the_largest_id() -> None:
+    with controller() as c:
+        rule = c.on("BrokerHeartbeat", broker=2**31 - 1, delay_s=0.01)
+        with simulated_brokers(c, [2, 2**31 - 1]):
+            rule.wait(timeout_s=60)
+        assert [request.message.broker_id for request in rule.requests] == [2**31 - 1]
+
+
+@pytest.mark.integration
+def test_a_broker_with_thousands_of_partitions_can_be_fenced() -> None:
+    with controller() as c, simulated_brokers(c, [2]):
+        c.create_topic("wide", partitions=2600)
+        c.fence(2, hold=True)
+        assert c.read(lambda image: {each.leader for each in image.topics_by_name["wide"].partitions.values()}) == {-1}

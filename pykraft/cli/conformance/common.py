@@ -62,9 +62,9 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
     )
     add_report_options(
         parser,
-        "file with the ids of expected failures, one per line; a listed case that passes fails the run, or"
-        " only warns if its rule was relaxed. Without the file,"
-        " an Apache Kafka target uses a built-in list, whose cases may also pass",
+        "file with the ids of expected failures, one per line; a listed case that passes gets a warning, and fails"
+        " the run with --strict. Without the file, an Apache Kafka target uses a built-in list, whose cases"
+        " may also pass",
         "also print passed and skipped cases, and every failure with its requests and responses",
     )
 

@@ -52,7 +52,6 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         help="a broker of the cluster: topics are created through it, and it gets the admin requests that the"
         " controller's listener does not offer",
     )
-    # These abbreviations stay valid although --bootstrap-server begins alike.
     command_config_option(parser)
     option("--cluster-id", metavar="ID", help="the cluster id; needed before 3.7, where controllers do not report it")
     option("--disruptive", action="store_true", help="also run the cases that force a quorum election")

@@ -25,10 +25,9 @@ _ENFORCED: Final = frozenset({
     "socket.request.max.bytes", "unclean.leader.election.interval.ms", "zookeeper.max.in.flight.requests",
     "zookeeper.metadata.migration.min.batch.size",
 })  # fmt: skip
-"""The settings that are rejected outside their range in Kafka 3.9.
+"""The settings on which the controller depends, and which it therefore rejects outside their range in Kafka 3.9.
 
-Most other settings get only a warning when they are out of range; `invalid_values` has the exceptions. This set must
-not grow, so that existing configurations keep working.
+Most other settings get only a warning when they are out of range; `invalid_values` has the exceptions.
 """
 _QUORUM_TIMES: Final = frozenset(
     f"controller.quorum.{name}.ms"

@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from pykraft.migration import claim_record
 from pykraft.testing import FaultError, SimulatedBrokerError, kafka_migration, small_zookeeper
 from tests.testing.migration import procedures
 from tests.testing.migration.twins import TIMEOUT_S
@@ -71,3 +72,18 @@ def test_a_restart_whose_registration_is_rejected_raises_and_leaves_the_broker_s
         broker.restart("migration", inter_broker_protocol_version="3.8")
     assert not broker.is_running
     broker.kill()
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 3})
+def test_a_broker_shuts_down_during_dual_write_and_returns_before_the_migration_is_finalized(kafka_migration):
+    m = kafka_migration
+    m.advance("dual-write")
+    m.broker(1).shut_down()
+    assert m.controller.read(lambda image: {p.leader for p in image.topics_by_name["orders"].partitions.values()}) == {
+        2
+    }
+    m.broker(1).restart()
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    m.advance("finalized")
+    assert claim_record.PATH[1:] in m.zookeeper.get_children("/"), "the claim keeps an outdated log from ZooKeeper"
