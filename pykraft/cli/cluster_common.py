@@ -11,7 +11,10 @@ from pathlib import Path
 from pykraft.cli.common import ADDRESS_PREFIX, client_security, command_config_option, host_port, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.reader import StoredLog
+from pykraft.log_tools.secrets import has_hidden_secrets
+from pykraft.log_tools.text.source import is_from_text, require_binary
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.security.zookeeper import ZooKeeperSecurity
@@ -104,6 +107,10 @@ def image_reader(options: argparse.Namespace) -> Callable[[], Awaitable[Metadata
         return LeadersLog(options.bootstrap_controller, client_security(options)).image
 
     async def read_directory() -> MetadataImage:
-        return StoredLog.at(options.data).image()
+        log = StoredLog.at(options.data)
+        image = log.image()
+        if is_from_text(log.root) and has_hidden_secrets(image_to_json(image)):
+            require_binary(log.root, "a comparison of the secrets that it hides")
+        return image
 
     return read_directory

@@ -59,17 +59,38 @@ def without_placeholders(value: bytes) -> bytes:
     record, version = decode_record(value)
     if not isinstance(record, WITH_SECRETS) or record_without_secrets(record) != record:
         return value
-    if isinstance(record, UserScramCredentialRecord):
-        record.salt, record.stored_key, record.server_key = (os.urandom(_RANDOM_KEY_BYTES) for _ in range(3))
-    elif record.value == HIDDEN and is_secret_config(record.resource_type, record.name):
-        record.value = None
-    else:
+    if not _withhold(record):
         return value
     warn_once(
         "The log comes from a dump with hidden secrets, so those configs are left unset, and no password matches its"
         " SCRAM credentials. `pykraft log dump --release RELEASE` keeps the secrets"
     )
     return encode_record(record, version)
+
+
+def withheld(value: bytes) -> bytes:
+    """Return an encoded record for a replay: a secret config becomes unset, and a SCRAM credential gets random keys."""
+    if value[KIND] not in _KINDS_WITH_SECRETS:
+        return value
+    record, version = decode_record(value)
+    if not _withhold(record):
+        return value
+    warn_once(
+        "The replay withholds the log's secrets, so its brokers do not get those configs, and no password matches its"
+        " SCRAM credentials. With --serve-secrets or serve_secrets=True, whoever connects to it gets them"
+    )
+    return encode_record(record, version)
+
+
+def _withhold(record: Message) -> bool:
+    """Remove the secret from a record in place, and return whether it had one."""
+    if isinstance(record, UserScramCredentialRecord):
+        record.salt, record.stored_key, record.server_key = (os.urandom(_RANDOM_KEY_BYTES) for _ in range(3))
+        return True
+    if isinstance(record, ConfigRecord) and record_without_secrets(record) is not record:
+        record.value = None
+        return True
+    return False
 
 
 def json_without_secrets(path: tuple[str, ...], value: Any) -> Any:

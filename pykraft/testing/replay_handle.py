@@ -319,6 +319,7 @@ def replay(
     until: Point | None = None,
     isolate: bool = True,
     hosts: Mapping[str, str] | None = None,
+    serve_secrets: bool = False,
     node_id: int | None = None,
     cluster_id: str | None = None,
     host: str = LOOPBACK,
@@ -336,6 +337,7 @@ def replay(
         until: The replay ends with the batch at this offset or time; by default the end of the log.
         isolate: With False, the addresses that `hosts` does not map stay as recorded.
         hosts: Maps a recorded host or `host:port` to another.
+        serve_secrets: Whether brokers, and whoever else connects, get the log's passwords and SCRAM keys.
         node_id: The controller's id; by default that of the log's last leader. No broker can have the same id, so
             give another to run the broker of a combined node.
         cluster_id: By default the recorded one, if the log has it.
@@ -365,7 +367,7 @@ def replay(
         handle = Replay(
             recorded,
             Path(directory, "served"),
-            ReplaySettings(first, last, None, hosts or {}, isolate),
+            ReplaySettings(first, last, None, hosts or {}, isolate, serve_secrets),
             node_id=node_id,
             cluster_id=cluster_id,
             address=HostPort(host, port),

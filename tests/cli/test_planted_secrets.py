@@ -87,15 +87,15 @@ LINES = [
 SERVERS = [
     f"log view log --no-browser --listen {FREE}",
     f"journal view journal --no-browser --listen {FREE}",
-    f"log serve log --listen {FREE} --control {FREE} --ui {FREE}",
+    f"log serve log --serve-secrets --listen {FREE} --control {FREE} --ui {FREE}",
     f"cluster --from-log tail --port 0 --control {FREE} --ui {FREE} --json",
     "log follow log --from 0",
     "journal follow journal --json --from 2000-01-01T00:00:00Z",
 ]
 WITHOUT_METADATA = (
-    *("conformance", "lab", "scenario", "simulate"),  # They report on clusters and requests that they make up.
+    *("lab", "scenario", "simulate"),  # They report on clusters that they make up.
+    "conformance",  # tests/conformance/test_unfinished_controllers.py searches its reports.
     "protocol",  # It converts its argument.
-    "record",  # It prints what `journal follow` prints.
     "migration agent",  # It prints steps of `migration run`.
     *(f"faults {each}" for each in ("inject", "injected", "end", "fence", "unfence", "migration", "reset", "restart")),
 )
@@ -237,9 +237,29 @@ def test_no_server_shows_a_secret(line, site):
     assert leaks(site, "".join([*texts, server.rest, server.stderr])) == []
 
 
+@pytest.mark.parametrize("options", [[], ["--json"], ["--journal", "recorded"]])
+def test_record_shows_no_secret(options, site):
+    with started("record", "--listen", FREE, "--to", site.words["listener"], *options) as proxy:
+        address = re.search(r"127.0.0.1:\d+", proxy.line())[0]
+        configs = [alter.AlterableConfig(CONFIGS[1], 0, SECRET)]
+        send_request(address, alter.IncrementalAlterConfigsRequestData([alter.AlterConfigsResource(4, "", configs)]), 1)
+        upsertion = scram.ScramCredentialUpsertion("bob", 1, 4096, SALT, SALT * 2)
+        send_request(address, scram.AlterUserScramCredentialsRequestData(upsertions=[upsertion]), 0)
+        assert run("log", "fetch", "--bootstrap-controller", address, "--to", f"through{len(options)}").code == 0
+    text = proxy.rest + (Path("recorded").read_text("latin-1") if "--journal" in options else "")
+    shown = text + (run("journal", "show", "recorded").output if "--journal" in options else "")
+    assert all(api in shown for api in ("IncrementalAlterConfigs", "AlterUserScramCredentials", "Fetch"))
+    assert leaks(site, shown + proxy.stderr) == []
+
+
 def test_every_command_is_searched_or_has_no_metadata():
     parser = cli.make_parser(cli.COMMANDS)
     load_all(parser)
     commands = {each.prog.removeprefix("pykraft ") for each in subparsers(parser) if each._subparsers is None}
-    searched = {name for name in commands for line in (*LINES, *SERVERS, "controller ") if line.startswith(f"{name} ")}
+    searched = {
+        name
+        for name in commands
+        for line in (*LINES, *SERVERS, "controller ", "record ")
+        if line.startswith(f"{name} ")
+    }
     assert {name for name in commands - searched if not name.startswith(WITHOUT_METADATA)} == set()

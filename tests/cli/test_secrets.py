@@ -24,6 +24,7 @@ from pykraft.protocol.records.client_quota_record import ClientQuotaRecord, Enti
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
+from pykraft.testing import replay
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.znodes import ZnodeError, decode_config, encode_config
 from tests.log_tools.samples import SEGMENT, batches, leader_change
@@ -132,12 +133,31 @@ def test_a_log_that_is_built_from_a_dump_has_no_placeholder_as_a_secret(command,
     if command == "edit":
         assert run("log", "edit", text, copy).code == 0
     else:
-        with started("log", "serve", text, "--listen", "127.0.0.1:0") as replay:
+        with started("log", "serve", text, "--serve-secrets", "--listen", "127.0.0.1:0") as replay:
             assert run("log", "fetch", "--bootstrap-controller", replay.ready["listener"], "--to", copy).code == 0
     assert not any(b"[hidden]" in path.read_bytes() for path in copy.rglob("*.*"))
     image = json.loads(run("log", "image", copy).output)
     assert image["configs"]["BROKER/1"].keys() == CONFIGS.keys() - SECRETS.keys()
     assert len(image["scramCredentials"]) == 1
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("asked", [[], ["--serve-secrets"]])
+def test_a_client_of_a_replay_fetches_the_secrets_only_if_the_user_asks(asked, log, tmp_path):
+    with started("log", "serve", log, *asked, "--listen", "127.0.0.1:0") as server:
+        fetch = "log", "fetch", "--bootstrap-controller", server.ready["listener"]
+        assert run(*fetch, "--to", tmp_path / "copy").code == 0
+    data = b"".join(path.read_bytes() for path in (tmp_path / "copy").rglob("*.log"))
+    assert {each in data for each in (*map(str.encode, SECRETS.values()), KEY)} == {bool(asked)}
+    assert ("withholds" in server.stderr) != bool(asked)
+    assert b"10.1.2.3:5" in data
+
+
+@pytest.mark.integration
+def test_a_replay_stops_at_the_change_of_a_secret_that_it_withholds(log):
+    with replay(log) as r:
+        assert "plugin.basic.auth.user.info" in str(r.advance(config="plugin.basic.auth.user.info"))
+        assert r.read(lambda image: [*image.configs[ResourceType.BROKER, "1"]]) == [*CONFIGS][len(SECRETS) :]
 
 
 def test_log_explain_hides_a_secret_in_the_unreadable_rest_of_a_batch(log, capsys):
@@ -159,6 +179,15 @@ def test_zk_diff_hides_secrets(log, tmp_path, capsys):
     assert '"log.cleaner.threads":"47"' in text
     assert '"SCRAM-SHA-256":"[hidden]"' in text
     assert '"producer_byte_rate":"5"' in text
+
+
+@pytest.mark.integration
+def test_zk_diff_does_not_take_a_hidden_secret_for_a_difference(log, tmp_path, capsys):
+    (tmp_path / "tree.json").write_text("{}")
+    (dump := tmp_path / "dump.txt").write_text(output(capsys, "log", "dump", log, code=0))
+    with in_memory_zookeeper(tmp_path / "tree.json") as (_, address):
+        text = output(capsys, "zk", "diff", "--zookeeper", address, "--data", dump, "--timeout", "0", code=2)
+    assert "the binary file is needed" in text
 
 
 def test_the_content_of_a_damaged_config_znode_is_hidden_in_output_and_errors():

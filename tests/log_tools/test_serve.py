@@ -44,7 +44,7 @@ async def served(log: Path, until: int | None = None, pace: float | None = None)
     recorded_log = StoredLog.at(log)
     server = ReplayServer(
         recorded_log,
-        ReplaySettings(None if pace else recorded_log.image(until).offset, until, pace),
+        ReplaySettings(None if pace else recorded_log.image(until).offset, until, pace, serves_secrets=True),
         services_for_clients,
     )
     with tempfile.TemporaryDirectory() as directory:

@@ -76,7 +76,7 @@ def test_only_kafkas_fetch_is_kept_short_and_the_journal_redacts_it_without_deco
         for number, value in enumerate([NO_OP_VALUE] * 700 + [secret] + [NO_OP_VALUE] * 20_000, 1):
             place = {"base_offset": image.offset + number, "timestamp_ms": 1_798_272_755_000 + 500 * number}
             file.write(encode_batch([value], leader_epoch=image.epoch, **place))
-    with replay(directory) as r, reader(r, "raft-client-11", software) as send:
+    with replay(directory, serve_secrets=True) as r, reader(r, "raft-client-11", software) as send:
         r.advance()
         with patch.object(secrets, "decode_batch", wraps=secrets.decode_batch) as decode:
             records = fetch(send, image.offset + 1)

@@ -37,6 +37,12 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
         " With --no-isolate, brokers join the recorded cluster if it runs, and can make it lose messages",
     )
     option(
+        "--serve-secrets",
+        action="store_true",
+        help="give the log's passwords and SCRAM keys to the brokers, and so to whoever connects. By default, those"
+        " configs are unset and the keys are random",
+    )
+    option(
         "--from",
         dest="start",
         metavar="OFFSET|TIME",

@@ -100,4 +100,4 @@ def _settings(options: argparse.Namespace, recorded: StoredLog, hosts: dict[str,
             start = end_of(recorded).offset if until is None else until
         else:
             pace = math.inf
-    return ReplaySettings(start, until, pace, hosts, options.isolate)
+    return ReplaySettings(start, until, pace, hosts, options.isolate, options.serve_secrets)

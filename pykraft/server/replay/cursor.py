@@ -17,6 +17,7 @@ from pykraft.log_tools.errors import PointError
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Replay, StoredLog
+from pykraft.log_tools.secrets import withheld, without_placeholders
 from pykraft.server.replay.addresses import Addresses
 from pykraft.server.replay.served_log import ServedLog
 
@@ -40,7 +41,14 @@ class Cursor:
     """
 
     def __init__(
-        self, recorded: StoredLog, directory: Path, addresses: Addresses, start: int | None, last_offset: int
+        self,
+        recorded: StoredLog,
+        directory: Path,
+        addresses: Addresses,
+        start: int | None,
+        last_offset: int,
+        *,
+        serves_secrets: bool,
     ) -> None:
         """Start a replay in which brokers can fetch the log through offset `start`.
 
@@ -48,6 +56,7 @@ class Cursor:
         """
         self.last_offset = last_offset
         self._recorded, self._addresses = recorded, addresses
+        self._served_value = without_placeholders if serves_secrets else withheld
         points = recorded.starting_points(last_offset if start is None else start)
         if start is not None:
             snapshot = next(iter(points), None)
@@ -57,7 +66,7 @@ class Cursor:
             recorded.image(start)  # Raises an error that names the earliest point.
         if start is None and snapshot is not None:
             note_early_records(recorded, "the replay")
-        content = () if snapshot is None else map(addresses.mapped, recorded.snapshot_batches(snapshot.path))
+        content = () if snapshot is None else map(self._served, recorded.snapshot_batches(snapshot.path))
         self.log = ServedLog(directory, snapshot and snapshot.end, content)
         self._replay = Replay.starting(StoredLog.at(directory))
         self.image = self._replay.image
@@ -72,6 +81,10 @@ class Cursor:
         self._release_first(start)
         self._changes = self._history(Selection())
         self._next_change = next(self._changes, None)
+
+    def _served(self, batch: Batch) -> Batch:
+        batch = self._addresses.mapped(batch)
+        return batch if batch.control_types else batch._replace(values=[*map(self._served_value, batch.values)])
 
     def _release_first(self, start: int | None) -> None:
         if start is not None:
@@ -103,7 +116,7 @@ class Cursor:
         """Make the next recorded batch visible to brokers, or the whole transaction if the batch begins one."""
         batches, delta, self._unit_offset = list[Batch](), MetadataDelta(), self.log.end_offset
         while (logged := self._next) is not None and (not batches or self.image.in_transaction):
-            batches.append(self._addresses.mapped(logged.batch))
+            batches.append(self._served(logged.batch))
             if (changed := self._replay.apply(LoggedBatch(logged.path, logged.position, batches[-1]))) is not None:
                 delta.merge(changed)
             self.time_ms, self._next = logged.batch.header.max_timestamp_ms, self._take()

@@ -13,7 +13,6 @@ from pykraft.log.epochs import EpochCache, OffsetAndEpoch
 from pykraft.log.files import open_private
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES
 from pykraft.log.segment import segment_name
-from pykraft.log_tools.secrets import without_placeholders
 
 
 class ServedLog:
@@ -85,4 +84,4 @@ def _encoded(batch: Batch, first_offset: int) -> bytes:
     place = {"base_offset": first_offset, "leader_epoch": header.leader_epoch, "timestamp_ms": header.base_timestamp_ms}
     if control_types:
         return encode_control_batch([*zip(control_types, values, strict=True)][skipped:], **place)
-    return encode_batch([*map(without_placeholders, values[skipped:])], **place)
+    return encode_batch(values[skipped:], **place)

@@ -97,7 +97,7 @@ class ReplaySettings:
     Initially, brokers can fetch the log through offset `start`, or by default as far as they need for their startup.
     The replay ends with the batch that contains `until`. With a `pace`, it advances at that multiple of the recorded
     speed, beginning with the first Fetch. `hosts` and `isolate` control how the recorded addresses are rewritten; see
-    the class `Addresses`.
+    the class `Addresses`. A replay has no login, so it withholds the secrets unless `serves_secrets` is set.
     """
 
     start: int | None = None
@@ -105,6 +105,7 @@ class ReplaySettings:
     pace: float | None = None
     hosts: Mapping[str, str] = field(default_factory=dict)
     isolate: bool = False
+    serves_secrets: bool = False
 
 
 class ServedQuorum:
@@ -335,7 +336,14 @@ class ReplayServer:
             self.bound_settings = msgspec.structs.replace(node, port=own.port)
             if not self._has_run:
                 directory, start = node.data_directory / METADATA_DIRECTORY, self._settings.start
-                self.cursor = Cursor(self._recorded, directory, self.addresses, start, self.last.offset)
+                self.cursor = Cursor(
+                    self._recorded,
+                    directory,
+                    self.addresses,
+                    start,
+                    self.last.offset,
+                    serves_secrets=self._settings.serves_secrets,
+                )
                 self._has_run = True
             leader = responses.Leader(config.node_id, self.last.epoch, own)
             self._quorum = ServedQuorum(self.cursor.log, leader, self.cluster_id, self.followers)
