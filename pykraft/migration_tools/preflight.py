@@ -142,7 +142,7 @@ def check_zookeeper(
         *_access(survey),
         *_znode_errors(Code.BROKEN_ZNODE, broken),
         *_znode_errors(Code.COPY_FAILS, failures),
-        *broker_start_failures(tree, facts.brokers, {error.path for error in (*broken, *failures)}),
+        *broker_start_failures(tree, survey.refused, facts.brokers, {error.path for error in (*broken, *failures)}),
         *unchecked,
         *_readable_secrets(facts.secrets),
         *_cluster(tree, values),

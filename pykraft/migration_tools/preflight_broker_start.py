@@ -28,10 +28,12 @@ _IP_QUOTA: Final = "connection_creation_rate"
 _SHELL: Final = "zookeeper-shell CONNECT"
 
 
-def broker_start_failures(tree: TreeDump, brokers: Collection[int], reported: Collection[str]) -> Iterator[Finding]:
+def broker_start_failures(
+    tree: TreeDump, refused: Collection[str], brokers: Collection[int], reported: Collection[str]
+) -> Iterator[Finding]:
     """Yield a blocker for each config znode on which one of `brokers` would exit at its start.
 
-    The `reported` znodes have a blocker already.
+    The `refused` znodes could not be read, and the `reported` ones have a blocker already.
     """
     found = [
         (path, keys)
@@ -43,7 +45,7 @@ def broker_start_failures(tree: TreeDump, brokers: Collection[int], reported: Co
         problem = (
             f"has an invalid value for {some(keys)}, so no broker would start again in ZooKeeper or migration mode"
         )
-        yield blocker(Code.UNREADABLE_CONFIG, path, problem, _remedy(path, tree))
+        yield blocker(Code.UNREADABLE_CONFIG, path, problem, _remedy(path, tree, refused))
     if more := [path for path, _ in found[NAMED_ZNODES_MAX:]]:
         remedy = "correct the znodes above and run the preflight again"
         yield blocker(Code.UNREADABLE_CONFIG, more, "has an invalid value too", remedy)
@@ -77,11 +79,12 @@ def _unreadable_quotas(config: Mapping[str, str], keys: Collection[str]) -> list
     return [key for key in keys if key in config and not is_integer(config[key], INTEGER_QUOTA_BITS[key])]
 
 
-def _remedy(path: str, tree: TreeDump) -> str:
+def _remedy(path: str, tree: TreeDump, refused: Collection[str]) -> str:
     """Return the advice for a znode. It never drops a key of an existing topic, whose default might delete messages."""
     name, quoted = path.rpartition("/")[2], shlex.quote(path)
     is_topic = paths.parent(path) == paths.CONFIG_TOPICS
-    if is_topic and paths.topic(name) not in tree:
+    may_exist = paths.topic(name) in tree or any(f"{paths.topic(name)}/".startswith(f"{each}/") for each in refused)
+    if is_topic and not may_exist:
         return f"the topic does not exist, so delete the znode: `{_SHELL} deleteall {quoted}`"
     return (
         f"print the znode with `{_SHELL} get {quoted}`, correct the value, and write the JSON back with"

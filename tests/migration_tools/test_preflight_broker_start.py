@@ -8,14 +8,15 @@ from pykraft.migration_tools.findings import blockers
 from pykraft.migration_tools.preflight import Survey, check_zookeeper
 from pykraft.migration_tools.preflight_broker_start import NAMED_ZNODES_MAX
 from pykraft.zookeeper.dump import ZnodeDump, tree_from_json
+from pykraft.zookeeper.errors import ZkCode
 from tests.zookeeper.fixture_trees import tree_path
 
 
-def blockers_with(znodes):
+def blockers_with(znodes, refused=()):
     tree = tree_from_json(tree_path("before").read_bytes(), "before")
     for path, content in znodes.items():
         tree[path] = ZnodeDump(content if isinstance(content, bytes) else json.dumps(content).encode(), 0, False)
-    return blockers(check_zookeeper(Survey(tree=tree))[0])
+    return blockers(check_zookeeper(Survey(tree=tree, refused=dict.fromkeys(refused, ZkCode.NO_AUTH)))[0])
 
 
 def config(key, value):
@@ -54,6 +55,13 @@ def test_a_value_that_a_starting_broker_cannot_parse_is_a_blocker(path, key, val
 )
 def test_a_value_with_which_a_broker_starts_is_no_blocker(path, content):
     assert blockers_with({path: content}) == []
+
+
+@pytest.mark.parametrize("refused", [[], ["/brokers/topics/closed"], ["/brokers/topics"]])
+def test_the_config_of_a_topic_that_may_exist_is_never_to_be_deleted(refused):
+    found = blockers_with({"/config/topics/closed": config("retention.ms", "7d")}, refused)
+    (remedy,) = (each.remedy for each in found if each.code == "unreadable-config")
+    assert ("deleteall" in remedy) == (not refused)
 
 
 def test_a_znode_gets_one_blocker_and_the_list_of_them_has_a_limit():
