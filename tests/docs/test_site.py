@@ -12,7 +12,6 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from playwright.sync_api import sync_playwright
-from tools.manual.site_redirects import MOVED
 
 import pykraft.testing
 from pykraft.testing.pytest_plugin import MARKS
@@ -47,7 +46,7 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
     pages = {str(path.relative_to(site)): path.read_text("utf-8") for path in site.rglob("*.html")}
     for name, text in pages.items():
         loaded = [found[1] or found[0] for found in _LOADED.finditer(text)]
-        assert loaded or name in MOVED, name
+        assert loaded, name
         assert [each for each in loaded if _ELSEWHERE.search(each)] == [], name
     assert "--anonymise" in pages["reference/commands.html"]
     assert "broker_session_timeout_ms=1000" in pages["reference/python/controller.html"]
