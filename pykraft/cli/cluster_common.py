@@ -108,6 +108,7 @@ def image_reader(options: argparse.Namespace) -> Callable[[], Awaitable[Metadata
 
     async def read_directory() -> MetadataImage:
         log = StoredLog.at(options.data)
+        log.require_whole("the cluster's metadata is not known")
         image = log.image()
         if is_from_text(log.root) and has_hidden_secrets(image_to_json(image)):
             require_binary(log.root, "a comparison of the secrets that it hides")

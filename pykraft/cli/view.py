@@ -9,13 +9,13 @@ from typing import Any
 
 import trio
 
-from pykraft.cli.common import DONE, host_port, say
+from pykraft.cli.common import DONE, UsageError, host_port, say
 from pykraft.cli.signals import until_signal
 from pykraft.common.progress import Bar
 from pykraft.common.written_files import write_private
 from pykraft.server.event_loop import favour_event_loop
 from pykraft.ui import export
-from pykraft.ui.page import Page
+from pykraft.ui.page import Page, Reading
 from pykraft.ui.serve import Read, UiEndpoint, open_in_browser, serve_page
 
 
@@ -39,8 +39,8 @@ def view_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--anonymise", action="store_true", help="replace topic, user and host names with pseudonyms")
 
 
-def export_page(path: Path, page: export.Exportable[Any], size: int, unit: str) -> int:
-    """Export a page as an HTML file. Raises NothingToShowError, LogError, OSError.
+def export_page(path: Path, page: export.Exportable[Any], reading: Reading, size: int, unit: str) -> int:
+    """Export a page as an HTML file. Raises NothingToShowError, LogError, OSError, and UsageError after a partial page.
 
     `size` is the number of items on the page, and `unit` is their name, such as "requests".
     """
@@ -51,6 +51,8 @@ def export_page(path: Path, page: export.Exportable[Any], size: int, unit: str) 
     except BrokenPipeError:  # The reader of /dev/stdout has all that it wants.
         return DONE
     say(f"{path} has the latest {min(size, export.STEPS_MAX):,} of {size:,} {unit}")
+    if reading.problem:
+        raise UsageError(f"{path} shows only a part: {reading.problem}")
     return DONE
 
 

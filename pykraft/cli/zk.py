@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import check_security_files, image_options, image_reader, zookeeper, zookeeper_option
-from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, in_trio, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, add_commands, in_trio, json_option, say
 from pykraft.cli.pipes import only_prints
 from pykraft.common.terminal import one_line
 from pykraft.config.kafka_config import KafkaConfig
@@ -49,7 +49,7 @@ def _add_dump(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         "example: pykraft zk dump --zookeeper localhost:2181 --path /brokers/topics | jq -c .value\n"
-        "Exit code: 0 success, 1 the --raw dump lacks znodes that ZooKeeper denied access to, 2 error."
+        "Exit code: 0 success, 1 ZooKeeper denied access to some znodes, 2 error, or there is no znode."
     )
     zookeeper_option(parser, required=True)
     parser.add_argument("--path", default="/", metavar="PATH", help="read only this znode and its descendants")
@@ -70,7 +70,7 @@ async def run_dump(options: argparse.Namespace) -> int:
     async with zookeeper(options) as port:
         tree = await dump_tree(ReportingPort(port, say), [root], with_acls=options.raw, refused=denied)
     if not tree and not denied:
-        say(f"found no znodes at {root}: check --path, and the chroot in --zookeeper")
+        raise UsageError(f"found no znodes at {root}: check --path, and the chroot in --zookeeper")
     if options.raw:
         sys.stdout.buffer.write(tree_to_json(tree) + b"\n")
         for path in sorted(denied):
@@ -82,7 +82,7 @@ async def run_dump(options: argparse.Namespace) -> int:
         _print_json(typed_line(path, replace(node, data=node.data and without_secrets(path, node.data))))
     for path, code in sorted(denied.items()):
         _print_json({"path": path, "error": f"ZooKeeper returned {code.name}", "format": FORMAT})
-    return DONE
+    return CHECK_FAILED if denied else DONE
 
 
 def _add_diff(parser: argparse.ArgumentParser) -> None:
@@ -97,7 +97,7 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
         "examples:\n"
         "  pykraft zk diff --zookeeper localhost:2181 --bootstrap-controller localhost:9093\n"
         "  pykraft zk diff --zookeeper localhost:2181 --data /var/kafka/metadata\n"
-        "Exit code: 0 equal, 1 different, 2 error."
+        "Exit code: 0 equal, 1 different, 2 error, or secrets could not be compared."
     )
     zookeeper_option(parser, required=True)
     image_options(parser)
@@ -153,6 +153,8 @@ async def run_diff(options: argparse.Namespace) -> int:
             print(f"    {write['op']} {write['path']}" + (f"  {write['data']}" if write.get("data") else ""))
             if "current" in write:
                 print(f"        ZooKeeper has  {one_line(str(write['current']))}")
+    if unknown_secrets.has_met_one and not operations:
+        raise UsageError("cannot tell whether the encrypted configs are equal; all else is")
     return CHECK_FAILED if operations else DONE
 
 

@@ -46,6 +46,8 @@ REQUEST_BYTES: Final = 1_000
 FOLLOW_INTERVAL_S: Final = 0.1
 TIME_MS_MAX: Final = 253_402_300_799_999
 """The highest timestamp that a journal line may have: the end of the year 9999, in ms since 1970."""
+RESPONSE_LEFT_OUT: Final = "is missing: the disk was too slow"
+"""The end of `unanswered` for a response that was sent but not recorded."""
 
 
 class JournalError(PykraftError):
@@ -148,7 +150,7 @@ class JournalFile:
         frame, unanswered = request.answer, request.unanswered
         if frame is not None and not self._has_room(len(frame)):
             # There is at most one such line for each request that is open.
-            unanswered = f"the response of {len(frame)} bytes is missing: the disk was too slow"
+            unanswered = f"the response of {len(frame)} bytes {RESPONSE_LEFT_OUT}"
             frame = None
         duration_ms = round((request.duration_s or 0.0) * 1000, 3)
         self._put(ResponseLine(request.number, duration_ms, frame, unanswered, request.faults, request.records))

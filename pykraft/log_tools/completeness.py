@@ -44,6 +44,20 @@ def early_records_note(log: StoredLog, result: str, offset: int | None = None, *
     )
 
 
+def beginning(log: StoredLog) -> str | None:
+    """Return `offset N (TIME)` for the point at which a trimmed log begins, or None if it lacks no metadata."""
+    points = log.starting_points() if log.start_offset else []
+    if not points:
+        return None
+    offset = points[-1].end.offset - 1
+    if log.segments and log.start_offset <= offset:
+        return _first_point(log)
+    with suppress(CorruptLogError, FileNotFoundError):
+        if all(batch.header.is_control for batch in log.snapshot_batches(points[-1].path)):
+            return None
+    return f"the snapshot of {snapshot_point(log, offset)}"
+
+
 def _first_point(log: StoredLog) -> str:
     """Return `offset N (TIME)` for the log's first record. A damaged or deleted batch has no time."""
     with suppress(FileNotFoundError):

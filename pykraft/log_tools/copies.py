@@ -94,6 +94,7 @@ def compare_with_images(
     """Return the result of `compare`, and each copy's final image if it can be replayed. Raises LogError, OSError."""
     for log, name in zip(logs, names, strict=True):
         _require_no_gap(log, name)
+        log.require_no_doubt("the copies cannot be compared")
     copies, images = _ranked(logs, names, progress), [_image(log, progress) for log in logs]
     for at, (log, image) in enumerate(zip(logs, images, strict=True)):
         copies[at] = replace(copies[at], cluster_id=_cluster_id(log), assumed=_ASSUMED if _has_idle_gaps(log) else None)
@@ -111,6 +112,16 @@ def compare_with_images(
                 copies[each] = _in_conflict(copies[each], f"has the highest epoch, but {reason} of {names[at]}")
             copies[at] = _in_conflict(copy, f"has committed records that {names[best]} lacks")
     return copies, images
+
+
+def require_compared(copies: Sequence[Copy]) -> None:
+    """Raise NotALogError if no copy has diverged, but one could not be compared or all are empty."""
+    if any(copy.state == "diverged" for copy in copies):
+        return
+    if unknown := next((copy for copy in copies if copy.state == "unknown"), None):
+        raise NotALogError(f"{unknown.log} {unknown.text}: add a copy that has offsets of both")
+    if all(copy.last_offset < 0 for copy in copies):
+        raise NotALogError("no copy has any record to compare")
 
 
 def _require_no_gap(log: StoredLog, name: str) -> None:

@@ -6,6 +6,8 @@ includes the effects of dropped records, so it is rebuilt from the edited log.
 
 If the log begins after offset 0, its oldest snapshot cannot be rebuilt, and the dropped record types are removed from
 that snapshot instead. If that would leave the effect of a dropped record, the copy gets no snapshot.
+
+The copy of an excerpt is a text with the same gaps, so that nobody takes it for a whole log.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -40,6 +43,10 @@ from pykraft.log_tools.locate import Checkpoint
 from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.log_tools.record_text import type_name
 from pykraft.log_tools.secrets import without_placeholders
+from pykraft.log_tools.text.convert import Original
+from pykraft.log_tools.text.edited import edited_lines
+from pykraft.log_tools.text.parser import TextRecord
+from pykraft.log_tools.text.source import original_of
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, unknown_type
 from pykraft.log_tools.verify import Finding, first_new_finding
 from pykraft.protocol.api_tables import RECORDS
@@ -89,6 +96,21 @@ class Edits:
     hosts: Mapping[str, str] = field(default_factory=dict)
     anonymise: bool = False
     renumber: bool = False
+    used: set[str | int] = field(default_factory=set, compare=False)
+    """The entries of `drop`, and the keys of `node_ids` and `hosts`, that have matched something so far."""
+
+    def node_id(self, old: int) -> int:
+        """Return the id that a node has in the copy."""
+        if old in self.node_ids:
+            self.used.add(old)
+        return self.node_ids.get(old, old)
+
+    def require_used(self, root: Path) -> None:
+        """Raise NotALogError for an edit that has matched nothing in the log at `root`."""
+        wanted = {"record": self.drop, "node": self.node_ids, "listener at": self.hosts}
+        for noun, entries in wanted.items():
+            if unused := [str(each) for each in entries if each not in self.used]:
+                raise NotALogError(f"{root} has no {noun} {unused[0]}: correct that edit, or leave it out")
 
     def drops(self) -> Callable[[int, str], bool]:
         """Return a predicate of (offset, record type) that says whether to drop a record.
@@ -97,18 +119,24 @@ class Edits:
         """
         known = {type_name(name) for name in RECORDS.values()}
         types: set[str] = set()
-        ranges: list[range] = []
+        ranges: dict[str, range] = {}
         for entry in self.drop:
             match = _ENTRY.fullmatch(entry)
             if match is not None:
-                ranges.append(range(int(match[1]), int(match[2] or match[1]) + 1))
+                ranges[entry] = range(int(match[1]), int(match[2] or match[1]) + 1)
             elif entry in known:
                 types.add(entry)
             else:
                 raise ValueError(
                     f"{entry!r} is neither a record type{_hint(entry, known)} nor an offset or a range such as 12-40"
                 )
-        return lambda offset, kind: kind in types or any(offset in each for each in ranges)
+
+        def drops(offset: int, kind: str) -> bool:
+            matches = [entry for entry, offsets in ranges.items() if offset in offsets] + [kind] * (kind in types)
+            self.used.update(matches)
+            return bool(matches)
+
+        return drops
 
 
 @dataclass(slots=True)
@@ -151,7 +179,7 @@ class Editor:
             self._number(range(header.base_offset, header.next_offset))
             return made
         base = self._offset
-        values = [value for value in self._values(batch) if value is not None]
+        values = [*self._values(batch.values, header.base_offset)]
         return encode_batches(values, base_offset=base, atomic=True, **place) if values else []
 
     def new_offset(self, offset: int) -> int:
@@ -173,9 +201,9 @@ class Editor:
                 self._new_offsets[offset] = self._offset
             self._offset += 1
 
-    def _values(self, batch: Batch) -> Iterable[bytes | None]:
+    def _values(self, values: Iterable[bytes], base_offset: int) -> Iterable[bytes]:
         assert self._offset is not None
-        for offset, value in enumerate(batch.values, batch.header.base_offset):
+        for offset, value in enumerate(values, base_offset):
             self.report.records += 1
             # A record that is dropped by its offset need not be readable.
             record = None if self._drops(offset, "") or value is SKIPPED else _decoded(value, offset)
@@ -193,6 +221,15 @@ class Editor:
             made = without_placeholders(encode_record(record.message, record.version))
             self.report.changed += made != value
             yield made
+
+    def text_record(self, record: TextRecord) -> bytes:
+        """Return the edited value of a readable record of a text dump."""
+        assert record.value is not None
+        if record.control_type is not None:
+            return self._control(record.control_type, record.value)
+        self._offset = record.offset
+        (made,) = self._values([record.value], record.offset)
+        return made
 
     def control_records(self, batch: Batch) -> list[tuple[int, bytes]]:
         """Return (type, edited value) for each record of a control batch."""
@@ -224,6 +261,7 @@ class Editor:
         for endpoint, real_host in real_hosts:
             # In an anonymised copy, a mapping may name either the real host or its pseudonym.
             port = endpoint.port
+            self._edits.used.update((real_host, endpoint.host, f"{real_host}:{port}", f"{endpoint.host}:{port}"))
             if address := mapped_address(hosts, real_host, port) or mapped_address(hosts, endpoint.host, port):
                 endpoint.host, endpoint.port = address
 
@@ -243,7 +281,7 @@ class Editor:
                     self._rewrite_fields(one)
 
     def _node(self, number: int) -> int:
-        return self._edits.node_ids.get(number, number)
+        return self._edits.node_id(number)
 
 
 def _endpoints(struct: AnyStruct) -> Iterator[Any]:
@@ -284,31 +322,40 @@ def _hint(entry: str, known: Iterable[str]) -> str:
 def edit(
     log: StoredLog, target: Path, edits: Edits, progress: Progress | None = None, names: Names | None = None
 ) -> EditReport:
-    """Write an edited copy of a log to `target`: a file if the log is one file, otherwise a directory.
+    """Write an edited copy of a log to `target`: a file if the log is one file or an excerpt, otherwise a directory.
 
     Pass an empty `names` to collect the pseudonyms. Partial output is removed on failure. Raises NotALogError if the
-    target exists or the log cannot be renumbered, CorruptLogError, ProtocolError, OSError.
+    target exists, the log cannot be renumbered or an edit matches nothing,
+    CorruptLogError, ProtocolError, OSError.
     """
     if target.exists():
         raise NotALogError(f"{target} exists: name a new one")
     if edits.renumber and log.start_offset > 0:
         raise NotALogError(f"{log.root} begins at offset {log.start_offset}: only a log from 0 on can be renumbered")
-    names = names or Names()
+    original = original_of(log.root)
+    if edits.renumber and original is not None:
+        raise NotALogError(f"{log.root.name} is an excerpt: only a whole log can be renumbered")
+    if original is None:
+        log.require_no_doubt("the copy would seem to be whole")
+    names, edits = names or Names(), replace(edits, used=set())
     if edits.anonymise:
-        names.learn(_messages(log, edits, progress))
+        names.learn(_messages(log, edits, progress) if original is None else _text_messages(original, edits))
     part = target.with_name(f"{target.name}.part")
     try:
-        if log.root.is_dir():
+        if original is not None:
+            editor = _write_text(original, part, edits, names)
+        elif log.root.is_dir():
             editor = _Copy(log, edits, part, names).write(progress)
         else:
             editor = _write_file(log, part, Editor(edits, names), progress)
+        edits.require_used(log.root)
         part.rename(target)
     finally:
         if part.is_dir():
             shutil.rmtree(part)
         else:
             part.unlink(missing_ok=True)
-    if edits.drop:
+    if edits.drop and original is None:
         with suppress(NotALogError):  # A copy without any batch has no contradiction.
             editor.report.contradiction = first_new_finding(log, target, editor.new_end, progress)
     return editor.report
@@ -328,6 +375,30 @@ def _messages(log: StoredLog, edits: Edits, progress: Progress | None) -> Iterat
     for path in snapshots:
         for batch in log.snapshot_batches(path):
             yield from (message for _, message in _readable(batch) if not drops(-1, type_name(type(message).__name__)))
+
+
+def _text_messages(original: Original, edits: Edits) -> Iterator[Message]:
+    """Yield the decoded records of an excerpt and then of its snapshots, except those that `edits` drops."""
+    drops = edits.drops()
+    of_snapshots = (each._replace(offset=-1) for _, content in original.snapshots for each in content)
+    for record in chain(original.records, of_snapshots):
+        if record.value is not None and record.control_type is None:
+            message = decode_record(record.value).message
+            if not drops(record.offset, type_name(type(message).__name__)):
+                yield message
+
+
+def _write_text(original: Original, target: Path, edits: Edits, names: Names) -> Editor:
+    editor, of_snapshots = Editor(edits, names), Editor(_without_offsets(edits), names)
+    with open(target, "xb", opener=open_private) as file:
+        lines = edited_lines(original, of_snapshots.text_record, editor.text_record)
+        file.writelines(f"{line}\n".encode() for line in lines)
+    return editor if original.records else of_snapshots
+
+
+def _without_offsets(edits: Edits) -> Edits:
+    """Return the edits for a snapshot, whose offsets differ from the log's: records are dropped only by type."""
+    return replace(edits, drop=tuple(entry for entry in edits.drop if not _ENTRY.fullmatch(entry)), renumber=False)
 
 
 def _readable(batch: Batch) -> Iterator[tuple[int, Message]]:
@@ -396,13 +467,9 @@ class _Copy:
         epochs.write(self._directory)
 
     def _rewrite(self, checkpoint: Checkpoint) -> None:
-        """Write an edited copy of a snapshot.
-
-        Records are dropped by type but not by offset, because a snapshot's offsets differ from the log's.
-        """
-        types = tuple(entry for entry in self._edits.drop if not _ENTRY.fullmatch(entry))
+        """Write an edited copy of a snapshot."""
         name = checkpoint_name(OffsetAndEpoch(*checkpoint.end))
-        self._rewrite_file(checkpoint.path, self._directory / name, replace(self._edits, drop=types, renumber=False))
+        self._rewrite_file(checkpoint.path, self._directory / name, _without_offsets(self._edits))
 
     def _rewrite_file(self, source: Path, target: Path, edits: Edits) -> None:
         editor = Editor(edits, self._editor.names)
@@ -452,13 +519,13 @@ class _Copy:
             meta = Properties.read(properties)
             for key in ("node.id", "broker.id"):
                 if (text := meta.get(key, "").strip()).isdecimal():
-                    meta[key] = str(edits.node_ids.get(int(text), int(text)))
+                    meta[key] = str(edits.node_id(int(text)))
             (self._target / "meta.properties").write_bytes(bytes(meta))
         state = read_quorum_state(log.root)
         if state is not None:
-            state.leader_id = edits.node_ids.get(state.leader_id, state.leader_id)
-            state.voted_id = edits.node_ids.get(state.voted_id, state.voted_id)
+            state.leader_id = edits.node_id(state.leader_id)
+            state.voted_id = edits.node_id(state.voted_id)
             for voter in state.current_voters or ():
-                voter.voter_id = edits.node_ids.get(voter.voter_id, voter.voter_id)
+                voter.voter_id = edits.node_id(voter.voter_id)
             # Version 1, of dynamic quorums, holds no voters.
             write_quorum_state(self._directory, state, 0 if state.current_voters else 1)

@@ -142,6 +142,8 @@ def _entries(
         raise SubjectError(
             f"partition {partition!r} of which topic? Name the topic too, and the partition by its number"
         )
+    if batches is None:
+        window.require_records(source)
     is_early_offset = batches is None and _ends_before_snapshots(source, window)
     playback = Playback(source, Window() if is_early_offset else window, progress, is_whole=False)
     image, selector = playback.image, _Selector(selection, window)
@@ -160,6 +162,8 @@ def _entries(
             ends_early = is_early_offset or playback.time_ms > window.last_ms
     yield from selector.select(() if ends_early else playback.entries(batches), image)
     _require_subjects(source, selection, image, selector.partitions, has_broker=selector.has_broker)
+    if not selector.has_config:
+        raise SubjectError(f"there is no config or quota {selection.config!r} in this part of the log")
 
 
 def _ends_before_snapshots(source: StoredLog, window: Window) -> bool:
@@ -175,11 +179,11 @@ def _reaches_first_batch(source: StoredLog, window: Window) -> bool:
 
 
 class _Selector:
-    """Filters replayed changes, and notes whether the selected broker and which `partitions` of the topic exist."""
+    """Filters replayed changes, and notes whether the selected broker, config and `partitions` of the topic exist."""
 
     def __init__(self, selection: Selection, window: Window) -> None:
         self._selection, self._window = selection, window
-        self.has_broker = selection.broker is None
+        self.has_broker, self.has_config = selection.broker is None, selection.config is None
         self.partitions: Collection[int] | None = None
 
     def select(self, steps: Iterable[Entry], image: MetadataImage) -> Iterator[Change | list[PartitionStep]]:
@@ -188,6 +192,7 @@ class _Selector:
         is_all = selection == Selection() and first == 0 and first_ms == Window().first_ms
         unseen_brokers = {*image.brokers} if isinstance(image, PartialImage) else set()
         self._look_for_subjects(image, image.brokers)
+        self._look_for_config((*image.configs.values(), *image.client_quotas.values()))
         for step in steps:
             if isinstance(step, list):
                 chosen = step if is_all else _selected_steps(step, selection, first, first_ms)
@@ -195,6 +200,9 @@ class _Selector:
                     yield chosen
                 continue
             self._look_for_subjects(image, step.delta.brokers)
+            if not self.has_config:
+                self._look_for_config(image.configs.get(each, ()) for each in step.delta.configs)
+                self._look_for_config(image.client_quotas.get(each, ()) for each in step.delta.client_quotas)
             if step.time_ms >= first_ms and image.offset >= first:
                 for change in _selected(step, selection):
                     if change.broker in unseen_brokers and change.kind.startswith("broker-"):
@@ -203,6 +211,9 @@ class _Selector:
                         change.timestamp_ms = step.time_ms
                         yield change
             unseen_brokers.difference_update(step.delta.brokers)
+
+    def _look_for_config(self, resources: Iterable[Collection[str]]) -> None:
+        self.has_config = self.has_config or any(self._selection.config in names for names in resources)
 
     def _look_for_subjects(self, image: MetadataImage, brokers: Collection[int]) -> None:
         topic, partition, broker, _ = self._selection

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
 from pykraft.log.batch import HEADER_SIZE, check_header, read_header
-from pykraft.log.checkpoint import BOOTSTRAP_NAME, DAMAGED_SUFFIX
+from pykraft.log.checkpoint import BOOTSTRAP_NAME, DAMAGED_SUFFIX, last_contained_timestamp_ms
 from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import CorruptBatchError
+from pykraft.log.errors import CorruptBatchError, CorruptLogError
 from pykraft.log.files import read_state_file
 from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.log.partition_metadata import FILE_NAME as PARTITION_METADATA
 from pykraft.log_tools.archives import HEAD_BYTES, Wanted, is_archive, unpacked
 from pykraft.log_tools.errors import NotALogError, warn_once
 from pykraft.log_tools.origins import is_copy, shown_path
+from pykraft.log_tools.renamed_files import with_renamed
+from pykraft.log_tools.seek import last_batch
 from pykraft.log_tools.text.source import converted, is_text
 from pykraft.log_tools.topic_segments import has_messages
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
@@ -35,6 +38,7 @@ LOGS_SHOWN_MAX: Final = 10
 
 _SNAPSHOT_ID: Final = re.compile(r"(\d{20})-(\d{10})")
 _OTHER_REPLICA_FILE: Final = re.compile(r"\d{20}\.(index|timeindex|log\.swap)")
+_INDEX_NAME: Final = re.compile(r"(\d{20})\.index")
 _TIME_INDEX_ENTRY_BYTES: Final = 12
 _FIRST_NAME_POSITION: Final = 30
 """Where a zip archive has the name of its first member."""
@@ -60,11 +64,15 @@ class Checkpoint(NamedTuple):
 
 
 class LogFiles(NamedTuple):
-    """The directory or single file of a log, and its segments and checkpoints, oldest first."""
+    """The directory or single file of a log, and its segments and checkpoints, oldest first.
+
+    `left_out` has a sentence for each other file of the directory that shows the log to have more records.
+    """
 
     root: Path
     segments: tuple[Path, ...]
     checkpoints: tuple[Checkpoint, ...]
+    left_out: tuple[str, ...] = ()
 
 
 def log_files(path: Path) -> LogFiles:
@@ -220,7 +228,12 @@ def _is_log_name(name: str) -> bool:
 
 
 def _is_wanted(name: PurePosixPath, head: bytes) -> bool:
-    return name.name in _STATE_FILES or _is_log_name(name.name) or (_is_batch(head) and not _is_left_out(name.name))
+    has_records = _is_batch(head) or _is_packed_log_file(name.name, head)
+    return name.name in _STATE_FILES or _is_log_name(name.name) or (has_records and not _is_left_out(name.name))
+
+
+def _is_packed_log_file(name: str, head: bytes) -> bool:
+    return re.match("[0-9]{20}", name) is not None and is_archive(head)
 
 
 def _is_of_a_replica(name: PurePosixPath, head: bytes) -> bool:
@@ -290,12 +303,17 @@ def _no_log(path: Path) -> NotALogError:
 
 
 def _of_directory(directory: Path) -> LogFiles:
-    segments: list[Path] = []
+    named: dict[int, Path] = {}
+    renamed: list[Path] = []
+    unplaced: list[Path] = []
+    last_index = -1
     checkpoints: dict[OffsetAndEpoch, Checkpoint] = {}
     for entry in sorted(directory.iterdir()):
         name = entry.name
         if SEGMENT_NAME.fullmatch(name):
-            segments.append(entry)
+            named[int(name[:20])] = entry
+        elif _INDEX_NAME.fullmatch(name):
+            last_index = int(name[:20])
         elif name in _STATE_FILES or _is_left_out(name):
             continue
         elif CHECKPOINT_NAME.fullmatch(name) and (found := checkpoint_of(entry)):
@@ -304,8 +322,40 @@ def _of_directory(directory: Path) -> LogFiles:
             continue
         elif _SNAPSHOT_ID.search(name) and (found := checkpoint_of(entry)):
             checkpoints.setdefault(found.end, found)
-        elif _is_batch(head := _head(entry)) or (name[:20].isdecimal() and is_archive(head)):
-            warn_once(f"{entry} is left out: unpack it or restore its original name, or read it by itself")
+        elif _is_batch(head := _head(entry)):
+            (renamed if checkpoint_of(entry) is None else unplaced).append(entry)
+        elif _is_packed_log_file(name, head):
+            unplaced.append(entry)
+    segments, unfit = with_renamed(named, renamed)
     if not segments and not checkpoints:
         raise _no_log(directory)
-    return LogFiles(directory, tuple(segments), tuple(sorted(checkpoints.values())))
+    files = LogFiles(directory, tuple(segments[base] for base in sorted(segments)), tuple(sorted(checkpoints.values())))
+    left_out = [
+        f"{path.name} is left out, but has records that the segments lack: restore its name or remove it"
+        for path in unfit
+    ]
+    left_out += _of_unplaced(unplaced, files)
+    if segments and last_index > max(segments) and not (directory / f"{last_index:020}.log").exists():
+        left_out.append(f"the segment {last_index:020}.log is missing, although its index is there")
+    for each in left_out:
+        warn_once(f"{directory}: {each}")
+    return files._replace(left_out=tuple(left_out))
+
+
+def _of_unplaced(paths: list[Path], files: LogFiles) -> Iterator[str]:
+    """Yield a sentence for each packed file, or snapshot without an offset, that may add something to the log."""
+    for path in paths:
+        if not _is_packed_log_file(path.name, _head(path)):
+            if _may_be_newer(path, files):
+                yield f"the snapshot {path.name} is left out: restore its original name"
+        elif not any(int(path.name[:20]) == base_offset(each) for each in files.segments):
+            yield f"{path.name} is left out: unpack it"
+
+
+def _may_be_newer(snapshot: Path, files: LogFiles) -> bool:
+    last = next(filter(None, map(last_batch, reversed(files.segments))), None)
+    try:
+        times = [last_contained_timestamp_ms(each.path) for each in files.checkpoints]
+        return last_contained_timestamp_ms(snapshot) > max([0 if last is None else last[1].max_timestamp_ms, *times])
+    except CorruptLogError:
+        return True

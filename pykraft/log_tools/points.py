@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Self
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log.joined import Joined
 from pykraft.log_tools.errors import NotALogError, PointError
-from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Point, Progress, StoredLog
+from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Point, Progress, StoredLog, time_text
 from pykraft.log_tools.seek import last_batch
 
 BEFORE_END: Final = re.compile(r"-(?:[0-9]{1,9}[smhd])+")
@@ -140,6 +140,16 @@ class Window(NamedTuple):
                 yield part
                 if part.batch.header.next_offset > last:
                     return  # without a look at the next batch, which may be damaged
+
+    def require_records(self, log: StoredLog) -> None:
+        """Raise NotALogError if the window begins at a time after the log's end. Raises LogError, OSError."""
+        if self.first_ms == -NEVER:
+            return
+        # A leader's clock may have been set back, so the last record need not be the newest.
+        if end_of(log).timestamp_ms < self.first_ms and not any(
+            logged.batch.header.max_timestamp_ms >= self.first_ms for logged in log.batches(no_ops="last")
+        ):
+            raise NotALogError(f"{log.root} has nothing that late: it ends at {time_text(end_of(log).timestamp_ms)}")
 
     def require_reached(self, log: StoredLog, offset: int) -> None:
         """Raise NotALogError if the log, whose last offset read is `offset`, ends before the requested offsets."""

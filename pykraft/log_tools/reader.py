@@ -42,9 +42,9 @@ from pykraft.log_tools.errors import (
     log,
     warn_once,
 )
-from pykraft.log_tools.locate import Checkpoint, base_offset, log_files
+from pykraft.log_tools.locate import SEGMENT_NAME, Checkpoint, base_offset, log_files
 from pykraft.log_tools.seek import first_batch, last_batch, next_batch
-from pykraft.log_tools.text.source import coverage_of, files_as_read
+from pykraft.log_tools.text.source import coverage_of, doubts_of, files_as_read
 from pykraft.log_tools.tolerance import tolerant_batch_of
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, UnknownTypes, unknown_type
 from pykraft.protocol.errors import ProtocolError
@@ -117,6 +117,8 @@ class StoredLog:
     root: Path
     segments: tuple[Path, ...]
     checkpoints: tuple[Checkpoint, ...]
+    left_out: tuple[str, ...] = ()
+    """A sentence for each file in the directory that shows the log to have more records than can be read."""
     _unknown: UnknownTypes | None = field(default=None, compare=False)
 
     @classmethod
@@ -166,6 +168,33 @@ class StoredLog:
     def is_excerpt(self) -> bool:
         """Whether the log was converted from an incomplete text dump."""
         return coverage_of(self.root) is not None
+
+    @property
+    def renamed_segments(self) -> list[Path]:
+        """The segments in a directory that are read here, but that a controller or broker would not load."""
+        return [each for each in self.segments if each != self.root and not SEGMENT_NAME.fullmatch(each.name)]
+
+    @property
+    def doubts(self) -> tuple[str, ...]:
+        """A sentence for each reason why the records may be wrong or not all, apart from the gaps of an excerpt."""
+        return *self.left_out, *doubts_of(self.root)
+
+    def require_whole(self, failure: str) -> None:
+        """Raise NotALogError, beginning with `failure`, unless the log is sure to give the cluster's true state.
+
+        A trimmed log does, and so does a text that lacks only NoOpRecords and elections.
+        """
+        coverage = coverage_of(self.root)
+        if coverage is not None and not coverage.seems_idle:
+            raise NotALogError(
+                f"{failure}: {self.root.name} is an excerpt; give the whole dump, or a node's data directory"
+            )
+        self.require_no_doubt(failure)
+
+    def require_no_doubt(self, failure: str) -> None:
+        """Raise NotALogError, beginning with `failure`, if there are `doubts`."""
+        if doubts := self.doubts:
+            raise NotALogError(f"{failure}: in {self.root}, {doubts[0]}")
 
     @property
     def start_offset(self) -> int:

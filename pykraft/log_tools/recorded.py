@@ -10,7 +10,7 @@ from typing import Self
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.changes import Change
-from pykraft.log_tools.copies import Copy, compare
+from pykraft.log_tools.copies import Copy, compare, require_compared
 from pykraft.log_tools.diagnosis.problems import Finding
 from pykraft.log_tools.diagnosis.report import diagnose
 from pykraft.log_tools.history import Selection, history
@@ -85,11 +85,12 @@ class RecordedLog:
         """Return the problems of the cluster, the worst first, as `pykraft log diagnose` does.
 
         `min_insync_replicas` is the brokers' static setting, which is not in the log. With `risks`, risks and past
-        faults follow the problems.
+        faults follow the problems. Raises NotALogError if no problem is found but the log is too incomplete to rule
+        one out.
         """
-        return diagnose(self.reader, Window.of(self.reader, start, until), topic, min_insync_replicas).findings(
-            with_risks=risks
-        )
+        found = diagnose(self.reader, Window.of(self.reader, start, until), topic, min_insync_replicas)
+        found.require_verdict()
+        return found.findings(with_risks=risks)
 
     def stats(self, *, start: Point | None = None, until: Point | None = None) -> list[Share]:
         """Count records and bytes by type, topic, broker and hour, as `pykraft log stats` does."""
@@ -98,10 +99,15 @@ class RecordedLog:
     def compare(self, *others: RecordedLog) -> list[Copy]:
         """Compare this log with other nodes' copies of it, as `pykraft log compare` does.
 
-        Returns one result per copy, which says for example whether it is behind or has diverged.
+        Returns one result per copy, which says for example whether it is behind or has diverged. Raises
+        NotALogError if none has diverged and a copy cannot be compared.
         """
+        if not others:
+            raise TypeError("compare() needs at least one other log")
         logs = [each.reader for each in (self, *others)]
-        return compare(logs, [str(log.root) for log in logs])
+        copies = compare(logs, [str(log.root) for log in logs])
+        require_compared(copies)
+        return copies
 
 
 def open_log(path: str | os.PathLike[str], *, skip_unknown: bool = False) -> RecordedLog:

@@ -79,6 +79,7 @@ def stats(log: StoredLog, window: Window, progress: Progress | None = None) -> l
         if offset >= first and time_ms >= first_ms:
             counter.add(logged.batch, max(0, first - base), last + 1 - base, logged.skipped + 1, time_ms)
     window.require_reached(log, offset)
+    window.require_records(log)
     for checkpoint in log.checkpoints:
         if counter.lacks_names():
             for batch in log.snapshot_batches(checkpoint.path):

@@ -23,7 +23,7 @@ from pykraft.log.files import read_state_file
 from pykraft.log.joined import Joined
 from pykraft.log.quorum_state import FILE_NAME as QUORUM_STATE_NAME
 from pykraft.log.quorum_state import read_quorum_state
-from pykraft.log.segment import read_chunks
+from pykraft.log.segment import read_chunks, segment_name
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.errors import RecordError
 from pykraft.log_tools.locate import Checkpoint, base_offset
@@ -84,7 +84,15 @@ class Verifier:
         if is_sound:
             yield from self._check_node_startup()
         if self._log.root.is_dir():
+            yield from self._check_names()
             yield from self._check_state_files()
+
+    def _check_names(self) -> Iterator[Finding]:
+        for path in self._log.renamed_segments:
+            base = base_offset(path)
+            yield Finding(path, base, 0, f"a controller or broker loads this segment only as {segment_name(base)}")
+        for text in self._log.left_out:
+            yield Finding(self._log.root, None, 0, text)
 
     def _segments(self) -> Iterator[Finding]:
         log = self._log

@@ -18,6 +18,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.reader import StoredLog
 from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.refused_logs import EpochStart, Unreadable
@@ -101,6 +102,8 @@ async def finalize(
         if acceptances.accepts(NOT_COMPARED_ID):
             waived.append(gates[-1])
     if gates == waived and directory is not None:
+        if renamed := StoredLog.at(directory).renamed_segments:
+            raise NotALogError(f"a controller would not load {renamed[0]}: restore the segment's original name")
         await _activate_once(directory, force)
         state = StoredLog.at(directory).image().zk_migration_state
     return FinalizeResult(state, gates, waived)

@@ -37,7 +37,7 @@ from pykraft.ui.grid import Cluster, Kept, forget, grid
 from pykraft.ui.live_state import LiveState
 from pykraft.ui.migration_view import migration
 from pykraft.ui.page import Reading, View, hidden, time_line
-from pykraft.ui.problems import diagnosis
+from pykraft.ui.problems import diagnosis, no_such_topic
 from pykraft.ui.replicas import replicas
 from pykraft.ui.tables import TABLES, Moment, table
 from pykraft.ui.timeline import timeline
@@ -74,6 +74,7 @@ class ClusterPage:
         self._size = 0
         self._note: str | None = None
         self._log: StoredLog | None = None
+        self._has_reached_end = False
 
     @property
     def version(self) -> int:
@@ -82,6 +83,10 @@ class ClusterPage:
     @property
     def is_read(self) -> bool:
         return self._reading.is_done
+
+    @property
+    def _is_cut_short(self) -> bool:
+        return self.is_read and not self._has_reached_end
 
     def __len__(self) -> int:
         """Return the number of timeline steps read so far."""
@@ -143,6 +148,8 @@ class ClusterPage:
             elif step is not None:
                 self._tracks.add(step, tracker())
                 self._index.add(step)
+            else:
+                self._has_reached_end = True
             self._size = len(history)
             yield step
 
@@ -259,7 +266,13 @@ class ClusterPage:
             self._reading.head(
                 address, step.time_ms, f"Newest state, offset {step.offset:,}, epoch {step.image.epoch}"
             ),
-            e("section", self._diagnosis(step, health, address), _tabs(moment, address), *content, class_="main"),
+            e(
+                "section",
+                self._diagnosis(step, health, address, is_preview=True),
+                _tabs(moment, address),
+                *content,
+                class_="main",
+            ),
             e("section", e("h2", "What happened"), waiting, class_="side moments"),
             *([time_line(self._lanes(size), address, size, size)] if size else []),
         ]
@@ -274,18 +287,24 @@ class ClusterPage:
             found = self._timeline = size, timeline(self._history, self._tracks, size)
         return found[1]
 
-    def _diagnosis(self, step: Step, health: HealthTracker, address: ClusterAddress) -> Element:
+    def _diagnosis(
+        self, step: Step, health: HealthTracker, address: ClusterAddress, *, is_preview: bool = False
+    ) -> Element:
         part, view = address.topic.lower(), QuorumView()
         if self._log is not None and self.is_read and step.number == self._size - 1:
             with suppress(LogError, OSError):  # The node may have removed files since.
                 view = QuorumView.beside(self._log.reopened())
         is_chosen = (lambda name: part in name.lower()) if part else None
+        if is_chosen is not None and not any(map(is_chosen, step.image.topics_by_name)):
+            return no_such_topic(address)
         found = diagnosis_of(health, step.image, max(step.time_ms, view.end.timestamp_ms), view, is_chosen)
-        coverage, window = (
-            None if self._log is None else coverage_of(self._log.root),
-            Window(last=max(step.offset, view.end.offset)),
-        )
-        return diagnosis(completed(found, self._silences, coverage, window, is_chosen), address, self._note)
+        window = Window(last=max(step.offset, view.end.offset))
+        found = completed(found, self._silences, self._log, window, is_chosen)
+        if is_preview:
+            found = found.with_doubts("the history is not read yet")
+        elif self._is_cut_short and step.number == self._size - 1:
+            found = found.with_doubts("the rest of the log cannot be read")
+        return diagnosis(found, address, self._note)
 
     def _content(
         self,

@@ -32,14 +32,17 @@ def diagnosis(found: Diagnosis, address: ClusterAddress, note: str | None = None
     remark = None if note is None else e("small", *with_code(f" {note}."))
     problems = found.of_level(PROBLEM)
     title = found.verdict
+    doubts = [e("small", e("bdi", f" In doubt: {shortened(each, REPAIR_MAX)}.")) for each in found.doubts]
+    extent = f", {found.extent}" if found.extent else ""
     if found.lacks:
-        text = f" in an excerpt that lacks {found.lacks}. Not checked: {found.unchecked}."
-        head = e("p", e("b", title), text, remark)
+        head = e("p", e("b", title), f" {found.extent}. Not checked: {found.unchecked}.", *doubts, remark)
     elif problems:
-        head = e("p", e("b", title), *_summary(problems), remark)
+        head = e("p", e("b", title), *_summary(problems), *doubts, remark)
+    elif doubts:
+        head = e("p", e("b", title), f" at this moment{extent}.", *doubts, remark)
     else:
         scope = " with these topics" if address.topic else ""
-        text = f"{title}{scope} at this moment. Not checked: {found.unchecked}."
+        text = f"{title}{scope} at this moment{extent}. Not checked: {found.unchecked}."
         head = e("p", text, remark, title=f"Checked: {found.checked}.", class_="healthy")
     if not (shown := found.summarized()) and not found.precaution:
         return head
@@ -57,6 +60,11 @@ def diagnosis(found: Diagnosis, address: ClusterAddress, note: str | None = None
         items.append(e("li", e("small", *with_code(f"{and_more(left)}; `pykraft log diagnose` prints all"))))
     first = e("small", f"Before any repair: {found.precaution}") if found.precaution else None
     return e("div", head, first, e("ul", *items, aria_label=title, tabindex=0), class_="problems")
+
+
+def no_such_topic(address: ClusterAddress) -> Element:
+    """Render what stands in the place of the diagnosis if the filter matches no topic."""
+    return e("p", "No topic's name contains ", e("bdi", shortened(address.topic, NAME_MAX)), " at this moment.")
 
 
 def _summary(problems: Sequence[Problem]) -> Iterator[Element]:

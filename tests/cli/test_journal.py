@@ -94,8 +94,8 @@ def test_show_prints_and_filters_requests(journal: Path, capsys: pytest.CaptureF
     assert (found["direction"], found["errors"]) == ("in", [])
     assert found["request"]["brokerId"] == 2
     assert found["response"]["brokerEpoch"] > 0
-    assert not lines(capsys, "journal", "show", "--error", "any", "--broker", "7", str(journal))
-    assert not lines(capsys, "journal", "show", "--until", found["time"], "--from", found["time"], str(journal))
+    assert not lines(capsys, "journal", "show", "--error", "any", "--broker", "2", str(journal))
+    assert not lines(capsys, "journal", "show", "--until", found["time"], "--from", found["time"], str(journal), code=2)
 
 
 def test_stats_counts_requests_by_broker_and_api(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -212,7 +212,7 @@ def test_corruption_is_reported_with_its_byte_position_and_offset(
 def test_a_segment_without_a_complete_batch_is_treated_as_an_empty_log(tmp_path: Path, content: bytes) -> None:
     """A controller that is killed during its first append leaves a segment without a whole batch."""
     (tmp_path / SEGMENT).write_bytes(content)
-    assert run("verify", str(tmp_path))[0] == bool(content)
+    assert run("verify", str(tmp_path))[0] == (1 if content else 2)
     assert run("image", str(tmp_path))[0] == 0
     assert "offset 3" in refused("explain", str(tmp_path), "3")
     assert "names no leader" in refused("serve", str(tmp_path), "--cluster-id", "x")

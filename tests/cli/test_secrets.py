@@ -190,6 +190,14 @@ def test_zk_diff_does_not_take_a_hidden_secret_for_a_difference(log, tmp_path, c
     assert "the binary file is needed" in text
 
 
+@pytest.mark.integration
+def test_zk_diff_derives_no_writes_from_an_excerpt(log, tmp_path, capsys):
+    (tmp_path / "tree.json").write_text("{}")
+    (excerpt := tmp_path / "excerpt.txt").write_text(run("log", "dump", log).output.splitlines()[-1])
+    with in_memory_zookeeper(tmp_path / "tree.json") as (_, address):
+        assert run("zk", "diff", "--zookeeper", address, "--data", excerpt, "--timeout", "0") == (2, "")
+
+
 def test_the_content_of_a_damaged_config_znode_is_hidden_in_output_and_errors():
     data = encode_config(SECRETS)[:-1]
     assert znode_text("/config/brokers/1", data) == "[hidden]"

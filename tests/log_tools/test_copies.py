@@ -1,8 +1,12 @@
 """`log compare` ranks copies of a metadata log and finds where they diverge."""
 
+import pytest
+
 import pykraft
+from pykraft.log.errors import LogError
 from tests.log_tools.logs import Log, broker, objects
 from tests.log_tools.samples import recorded
+from tests.support.in_process import run
 
 
 def copies(tmp_path):
@@ -53,5 +57,8 @@ def test_copies_without_a_common_offset_are_not_called_consistent(tmp_path):
     [first, *_] = pykraft.open_log(segment).reader.batches()
     (tmp_path / segment.name).write_bytes(segment.read_bytes()[: first.end.position])
     short, whole, late = (pykraft.open_log(each) for each in (tmp_path, segment, snapshot))
-    assert [each.state for each in short.compare(late)] == ["unknown", "most-advanced"]
+    with pytest.raises(LogError, match="no offset in common"):
+        short.compare(late)
+    result = run("log", "compare", "--json", tmp_path, snapshot)
+    assert (result.code, [each["state"] for each in result.documents()]) == (2, ["unknown", "most-advanced"])
     assert short.compare(late, whole)[0].state == "behind"

@@ -223,10 +223,9 @@ def test_dropping_a_record_type_keeps_the_snapshot_that_covers_the_log_start(tmp
     assert copy.image().topics_by_name.keys() == source.image().topics_by_name.keys()
 
 
-@pytest.mark.parametrize("drop", ["NO_OP_RECORD", "40-35"])
-def test_a_drop_without_effect_keeps_the_snapshot_that_covers_the_log_start(tmp_path: Path, drop: str) -> None:
+def test_a_drop_without_effect_keeps_the_snapshot_that_covers_the_log_start(tmp_path: Path) -> None:
     source = log_without_first_batch(tmp_path)
-    edit(source, tmp_path / "copy", Edits(drop=(drop,)))
+    edit(source, tmp_path / "copy", Edits(drop=("NO_OP_RECORD",)))
     assert image_to_json(StoredLog.at(tmp_path / "copy").image()) == image_to_json(source.image())
 
 

@@ -209,12 +209,13 @@ def test_a_renamed_snapshot_is_recognised_by_its_content(log, tmp_path, run):
         assert "run `pykraft log verify`" in run("dump", tmp_path / "cut.log")[1]
 
 
-def test_in_a_directory_a_renamed_snapshot_is_used_and_a_renamed_segment_is_not(log, run):
+def test_in_a_directory_a_renamed_snapshot_and_a_renamed_segment_are_used(log, run):
+    whole = run("image", log)
     (log / SNAPSHOT).rename(log / f"{SNAPSHOT}.txt")
     (log / SEGMENT).rename(log / f"{SEGMENT}.txt")
-    out, err = run("image", log)
-    assert state(out) == (8, ["a"])
-    assert f"{SEGMENT}.txt is left out" in err
+    assert run("image", log) == whole
+    (log / f"{SEGMENT}.txt").unlink()
+    assert state(run("image", log)[0]) == (8, ["a"])
 
 
 @pytest.mark.parametrize(("batches", "epoch"), [(3, 1), (0, 1), (8, 2)], ids=["short", "empty", "diverged"])

@@ -386,7 +386,7 @@ def test_recovery_accepts_a_lagging_log_copy_and_uses_the_most_advanced_one(is_c
     log.idle(5)
     if is_compacted:
         log.compact()
-    assert objects(capsys, "compare", "behind", "c")[1]["most_advanced"]
+    assert objects(capsys, "compare", "behind", "c", code=2 if is_compacted else 0)[1]["most_advanced"]
     assert recovered(capsys, "behind", "c", *UNCHECKED)[0]["source"] == "c"
 
 

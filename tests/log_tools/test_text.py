@@ -11,9 +11,11 @@ import pytest
 from pykraft import open_log
 from pykraft.cli.main import main
 from pykraft.log.errors import LogError
+from pykraft.log_tools.diagnosis.report import diagnose
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.json_dump import JsonDump
 from pykraft.log_tools.lookup import files_at
+from pykraft.log_tools.points import Window
 from pykraft.log_tools.text import convert
 from pykraft.protocol.api import releases
 from pykraft.protocol.uuids import uuid_to_text
@@ -158,7 +160,7 @@ def test_leaders_and_isrs_read_from_a_dump_excerpt_match_the_whole_log(path, rea
                     change.new.get("leader", "same"),
                     *change.new.get("isr", ()),
                 )
-        excerpt.diagnose()
+        diagnose(excerpt.reader, Window(), None, 1)
     assert compared
 
 
@@ -174,7 +176,7 @@ def test_a_text_dump_with_missing_or_truncated_lines_causes_a_warning_or_a_log_e
             log = read("\n".join(kept[rng.randrange(len(kept) - 5) :]))
         except LogError:
             continue
-        log.image(), [*log.history()], log.diagnose()
+        log.image(), [*log.history()], diagnose(log.reader, Window(), None, 1)
         assert caplog.records
 
 

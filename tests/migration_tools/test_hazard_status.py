@@ -124,11 +124,11 @@ def test_unwritten_producer_ids_block_only_if_a_rollback_would_use_one_twice(mig
         assert status(m)["verdict"] == expected
 
 
-def test_zk_diff_without_the_secret_leaves_encrypted_values_out_and_says_so(migrated, capsys):
+def test_zk_diff_without_the_secret_does_not_call_encrypted_values_equal(migrated, capsys):
     m = migrated("dual-write", password_encoder_secret="example")
     m.controller.alter_configs({"listener.name.plaintext.ssl.key.password": "example"}, broker=1)
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
-    assert (main(["zk", "diff", *nodes(m)]), "--properties" in capsys.readouterr().err) == (0, True)
+    assert (main(["zk", "diff", *nodes(m)]), "--properties" in capsys.readouterr().err) == (2, True)
 
 
 @pytest.mark.parametrize("nth", [1, 2])

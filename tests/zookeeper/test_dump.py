@@ -37,7 +37,7 @@ def test_a_dump_states_its_format_and_a_newer_one_is_rejected() -> None:
         tree_from_json(b'{"/a": {"data": 3, "format": 2}}', "new.json")
 
 
-def test_a_raw_dump_that_omits_an_unreadable_znode_exits_with_1(tmp_path, capsys) -> None:
+def test_a_dump_that_omits_an_unreadable_znode_exits_with_1(tmp_path, capsys) -> None:
     private = ZnodeDump(b"x", 0, False, (("sasl", "kafka", 31),))
     (tmp_path / "tree.json").write_bytes(tree_to_json({"/open": ZnodeDump(b"x", 0, False), "/private": private}))
     with in_memory_zookeeper(tmp_path / "tree.json") as (_, zookeeper):
@@ -45,6 +45,7 @@ def test_a_raw_dump_that_omits_an_unreadable_znode_exits_with_1(tmp_path, capsys
         assert (result.code, list(result.documents()[0])) == (1, ["/open"])
         assert "the dump lacks /private: ZooKeeper returned NO_AUTH" in capsys.readouterr().err
         assert run("zk", "dump", "--raw", "--zookeeper", zookeeper, "--path", "/open").code == 0
+        assert run("zk", "dump", "--zookeeper", zookeeper).code == 1
 
 
 @pytest.mark.parametrize("name", TREES)
@@ -125,7 +126,7 @@ def test_zk_dump_reports_a_path_that_matches_no_znodes(capsys):
     with in_memory_zookeeper(tree_path("before")) as (_, zookeeper):
         dump = ("zk", "dump", "--zookeeper", zookeeper, "--path")
         assert [line["path"] for line in run(*dump, "/controller/").documents()] == ["/controller"]
-        assert run(*dump, "/controler").output == ""
+        assert run(*dump, "/controler") == (2, "")
         assert "found no znodes at /controler" in capsys.readouterr().err
         assert run(*dump, "controller").code == 2
 

@@ -22,7 +22,7 @@ from pykraft.common.wording import some_lines
 from pykraft.faults.errors import nearest_error
 from pykraft.journal.file import read_journal
 from pykraft.journal.request import Request
-from pykraft.journal.selection import ANY_ERROR, Selection
+from pykraft.journal.selection import ANY_ERROR, Search, Selection
 from pykraft.protocol.api_tables import APIS
 from pykraft.protocol.errors import ErrorCode
 
@@ -66,14 +66,31 @@ def filter_options(parser: argparse.ArgumentParser) -> None:
     option("--until", type=_time, metavar="TIME", help="only requests before this time")
 
 
-def requests(path: Path, options: argparse.Namespace, *, follow: bool = False) -> Iterator[Request]:
-    """Yield the requests that the filters select, and report gaps on stderr. Raises JournalError, OSError."""
+def search_of(options: argparse.Namespace) -> Search:
+    """Return a search with the command's filters."""
+    return Search(Selection(options.api, options.broker, options.error, options.since, options.until))
+
+
+def requests(path: Path, search: Search, *, follow: bool = False) -> Iterator[Request]:
+    """Yield the requests that the search selects, and report gaps on stderr. Raises JournalError, OSError."""
     name = str(path)
-    selection = Selection(options.api, options.broker, options.error, options.since, options.until)
+
+    def on_gap(gap: str) -> None:
+        say(f"{name}: {gap}")
+        search.add_gap(f"{name}: {gap}")
+
     with nullcontext(sys.stdin.buffer) if name == "-" else path.open("rb") as stream:
         sleep = partial(while_read, real_time.sleep)
-        found = read_journal(stream, name, on_gap=lambda gap: say(f"{name}: {gap}"), follow=follow, _sleep=sleep)
-        yield from filter(selection.matches, found)
+        yield from search.select(read_journal(stream, name, on_gap=on_gap, follow=follow, _sleep=sleep))
+
+
+def listed_requests(options: argparse.Namespace, search: Search, *, follow: bool = False) -> Iterator[Request]:
+    """Yield the requests for a command that lists them. Raises JournalError if an empty list would prove nothing."""
+    yield from requests(options.file, search, follow=follow)
+    if not search.matches:
+        search.require_candidates()
+        search.require_no_gap("cannot tell whether a request matches")
+        say(f"No request matches --error, out of {search.candidates:,}.")
 
 
 def opened(found: Iterator[Request]) -> Iterator[Request]:

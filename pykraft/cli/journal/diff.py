@@ -6,13 +6,14 @@ import argparse
 
 import msgspec
 
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option
 from pykraft.cli.journal.common import (
     filter_options,
     ignore_option,
     journal_argument,
     print_fields,
     requests,
+    search_of,
     shortened,
 )
 from pykraft.journal.compare import Difference, compare, differences, summarize
@@ -26,7 +27,7 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         "example: pykraft journal diff --api BrokerRegistration kafka.journal pykraft.journal\n"
-        "Exit code: 0 equal, 1 different, 2 error."
+        "Exit code: 0 equal, 1 different, 2 error, a filter matches nothing, or entries are missing."
     )
     journal_argument(parser, "first")
     journal_argument(parser, "second")
@@ -39,7 +40,8 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
 def run_diff(options: argparse.Namespace) -> int:
     """Print the differences between two journals."""
     names = [str(options.first), str(options.second)]
-    runs = [summarize(requests(path, options), options.ignore) for path in (options.first, options.second)]
+    search = search_of(options)
+    runs = [summarize(requests(path, search), options.ignore) for path in (options.first, options.second)]
     code = DONE
     for difference in compare(*runs):
         code = CHECK_FAILED
@@ -49,6 +51,10 @@ def run_diff(options: argparse.Namespace) -> int:
             print(msgspec.json.encode(found).decode())
         else:
             _print(difference, names)
+    if code == DONE:
+        search.require_proof("cannot tell whether the journals are equal")
+        if not any(runs):
+            raise UsageError("nothing was compared: no selected request has a recorded response")
     return code
 
 

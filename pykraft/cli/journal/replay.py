@@ -16,7 +16,15 @@ from pykraft.cli.common import (
     in_trio,
     json_option,
 )
-from pykraft.cli.journal.common import filter_options, ignore_option, journal_argument, opened, print_fields, requests
+from pykraft.cli.journal.common import (
+    filter_options,
+    ignore_option,
+    journal_argument,
+    opened,
+    print_fields,
+    requests,
+    search_of,
+)
 from pykraft.journal.replay import Replay
 from pykraft.journal.text import one_line, sender, utc
 from pykraft.log_tools.formatting import brokers_text
@@ -33,7 +41,7 @@ def add_replay(parser: argparse.ArgumentParser) -> None:
     parser.epilog = (
         "example: pykraft journal replay --to 127.0.0.1:9093 kafka.journal\n"
         "Each difference is printed once per broker and API.\n"
-        "Exit code: 0 all responses match, 1 some differ, 2 error."
+        "Exit code: 0 all responses match, 1 some differ, 2 error, nothing was sent, or entries are missing."
     )
     journal_argument(parser)
     parser.add_argument(
@@ -56,7 +64,8 @@ async def run_replay(options: argparse.Namespace) -> int:
     sent = different = 0
     seen: set[tuple[str, ...]] = set()
     host, port = options.to
-    journal = opened(requests(options.file, options))
+    search = search_of(options)
+    journal = opened(requests(options.file, search))
     async with Replay(host, port, ignored=options.ignore, security=client_security(options)) as replay:
         if not options.allow_brokers and (nodes := await replay.observers()):
             raise UsageError(
@@ -84,4 +93,9 @@ async def run_replay(options: argparse.Namespace) -> int:
         print(msgspec.json.encode({"sent": sent, "different": different}).decode())
     else:
         print(f"{sent} requests sent, {different} responses differ")
-    return CHECK_FAILED if different else DONE
+    if different:
+        return CHECK_FAILED
+    search.require_proof("cannot tell whether all responses match")
+    if not sent:
+        raise UsageError("nothing was sent: a replay skips all the selected requests")
+    return DONE

@@ -9,7 +9,7 @@ import msgspec
 
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, table
-from pykraft.cli.journal.common import filter_options, journal_argument, requests
+from pykraft.cli.journal.common import filter_options, journal_argument, listed_requests, search_of
 from pykraft.cli.pipes import only_prints
 from pykraft.journal.stats import tally
 from pykraft.journal.text import as_json, line_parts
@@ -41,7 +41,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 def run_show(options: argparse.Namespace) -> int:
     """Print the journal's requests that match the filters, one per line."""
     encode, painter = msgspec.json.Encoder().encode, Painter()
-    for request in requests(options.file, options, follow=options.follow):
+    for request in listed_requests(options, search_of(options), follow=options.follow):
         if options.json:
             print(encode(as_json(request)).decode())
         else:
@@ -66,7 +66,7 @@ def add_stats(parser: argparse.ArgumentParser) -> None:
 def run_stats(options: argparse.Namespace) -> int:
     """Print a row for each sender and API."""
     rows: list[tuple[object, ...]] = [("", "REQUESTS", "MEDIAN-MS", "P99-MS", "MAX-MS", "ERRORS")]
-    for (who, api, is_incoming), counts in tally(requests(options.file, options)).items():
+    for (who, api, is_incoming), counts in tally(listed_requests(options, search_of(options))).items():
         summary = counts.summary()
         if options.json:
             row = {"sender": who, "api": api, "direction": "in" if is_incoming else "out", **summary}

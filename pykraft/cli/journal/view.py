@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Callable
 
 from pykraft.cli.common import in_trio
-from pykraft.cli.journal.common import filter_options, journal_argument, opened, requests
+from pykraft.cli.journal.common import filter_options, journal_argument, listed_requests, opened, search_of
 from pykraft.cli.view import export_page, show_page, view_options
 from pykraft.journal.anonymise import anonymised
 from pykraft.ui.conversation_page import ConversationPage
@@ -27,11 +28,21 @@ def add_view(parser: argparse.ArgumentParser) -> None:
 
 async def run_view(options: argparse.Namespace) -> int:
     """Serve the journal as a web page until SIGTERM or SIGINT, or export it to an HTML file."""
-    found, name = requests(options.file, options), str(options.file)
+    search = search_of(options)
+    found, name = opened(listed_requests(options, search)), str(options.file)
     if options.anonymise:
         found, name = anonymised(found), "anonymised journal"
-    page = ConversationPage(Reading(name))
+    reading = Reading(name)
+    page = ConversationPage(reading)
+
+    def read(on_more: Callable[[], None]) -> None:
+        page.read(found, on_more)
+        if search.first_gap is not None and reading.problem is None:
+            reading.problem = "Entries of the journal are damaged or missing."
+            reading.version += 1
+            on_more()
+
     if options.export is None:
-        return await show_page(options, page, lambda on_more: page.read(found, on_more))
-    page.read(opened(found), lambda: None)
-    return export_page(options.export, page, len(page), "requests")
+        return await show_page(options, page, read)
+    read(lambda: None)
+    return export_page(options.export, page, reading, len(page), "requests")

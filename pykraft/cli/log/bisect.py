@@ -49,6 +49,7 @@ def add_bisect(parser: argparse.ArgumentParser) -> None:
 def run_bisect(options: argparse.Namespace) -> int:
     """Print the offset of the record after which the command fails, and the record."""
     log = opened(options)
+    log.require_no_doubt("the search could miss the record")
     with tempfile.TemporaryDirectory(prefix="pykraft-bisect-") as directory:
         path = Path(directory) / "image.json"
 

@@ -9,11 +9,11 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.colour import Painter
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say, table
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, table
 from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quorum_options
 from pykraft.cli.wrapping import line_width
 from pykraft.common.progress import Bar
-from pykraft.log_tools.copies import Copy, compare
+from pykraft.log_tools.copies import Copy, compare, require_compared
 from pykraft.log_tools.formatting import BAD, WARN, clock
 from pykraft.log_tools.reader import StoredLog
 
@@ -27,7 +27,7 @@ def add_compare(parser: argparse.ArgumentParser) -> None:
         "With --bootstrap-controller, the committed log of the running quorum is one more copy.\n"
         "The most advanced copy has the highest last epoch, and then the highest offset. It must have all that the"
         " other copies show to be committed.\n"
-        "Exit code: 0 the copies are equal or only behind, 1 they diverge, 2 error."
+        "Exit code: 0 the copies are equal or only behind, 1 they diverge, 2 error, or a copy cannot be compared."
     )
     log_argument(parser)
     others = parser.add_argument("others", type=log_path, nargs="+", metavar="LOG", help="the copies of other nodes")
@@ -53,9 +53,7 @@ def run_compare(options: argparse.Namespace) -> int:
             print(msgspec.json.encode(copy).decode())
     else:
         print_copies(copies)
-    for copy in copies:
-        if copy.state == "unknown":
-            say(f"warning: {copy.log} {copy.text}")
+    require_compared(copies)
     return CHECK_FAILED if any(copy.state == "diverged" for copy in copies) else DONE
 
 

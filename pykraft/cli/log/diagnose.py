@@ -12,12 +12,13 @@ from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, 
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.common.progress import Bar
+from pykraft.common.terminal import one_line
 from pykraft.common.wording import counted
 from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
 from pykraft.log_tools.diagnosis.quorum import no_leader
 from pykraft.log_tools.diagnosis.report import Diagnosis, diagnose
 from pykraft.log_tools.diagnosis.split import with_splits
-from pykraft.log_tools.formatting import BAD, clock
+from pykraft.log_tools.formatting import BAD, WARN, clock
 from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData
 
@@ -32,7 +33,7 @@ def add_diagnose(parser: argparse.ArgumentParser) -> None:
         "example: pykraft log diagnose /var/kafka/metadata --topic orders\n"
         f"Problems: {', '.join(name for name, kind in KINDS.items() if kind.level == PROBLEM)}. Risks, leftovers and"
         " faults that are over follow them. Times are UTC.\n"
-        "Exit code: 0 no problem was found, 1 there is a problem, 2 error, or an excerpt has too little to tell."
+        "Exit code: 0 no problem was found, 1 there is a problem, 2 error, or the log lacks too much to tell."
     )
     log_argument(parser, live=True)
     parser.add_argument("--topic", metavar="NAME", help="only problems of this topic and of the brokers that hold it")
@@ -63,25 +64,21 @@ def run_diagnose(options: argparse.Namespace) -> int:
             print(msgspec.json.encode(finding).decode())
         if diagnosis.precaution and not findings:
             say(diagnosis.precaution)
-        if diagnosis.lacks:
+        if diagnosis.extent or diagnosis.doubts:
             say(_headline(diagnosis))
+        for doubt in diagnosis.doubts:
+            say(f"In doubt: {one_line(doubt)}.")
         if diagnosis.assumed:
             say(_assumption(diagnosis))
     else:
         _print(diagnosis)
-    if diagnosis.of_level(PROBLEM):
-        return CHECK_FAILED
-    if not diagnosis.is_conclusive:
-        raise UsageError("the excerpt has too little for a diagnosis: give the whole dump, or a node's data directory")
-    return DONE
+    diagnosis.require_verdict()
+    return DONE if diagnosis.is_clean else CHECK_FAILED
 
 
 def _of_log(log: StoredLog, options: argparse.Namespace, described: PartitionData | None = None) -> Diagnosis:
     with Bar("replay") as bar:
-        found = diagnose(log, window_of(log, options), options.topic, options.min_insync_replicas, bar, described)
-    if found.offset < 0:
-        raise UsageError(f"{options.log or log.root} has no records to diagnose")
-    return found
+        return diagnose(log, window_of(log, options), options.topic, options.min_insync_replicas, bar, described)
 
 
 def _of_quorum(options: argparse.Namespace) -> Diagnosis:
@@ -105,7 +102,7 @@ def _of_leader(options: argparse.Namespace) -> Diagnosis:
     from pykraft.client.voter_watch import watch_voters
 
     try:
-        live, described = fetched(options), None
+        live, described, doubts = fetched(options), None, []
     except LeaderlessQuorumError as error:
         return Diagnosis(
             -1, 0, [no_leader(error.reasons)], unchecked="the rest without a leader: name a node's directory"
@@ -114,15 +111,16 @@ def _of_leader(options: argparse.Namespace) -> Diagnosis:
         try:
             described = trio.run(watch_voters, live.leader, client_security(options))
         except NodeRequestError as error:
-            say(f"warning: the voters are not checked: {error}")
-    return _of_log(opened(options, live.copy.directory), options, described)
+            doubts.append(f"the voters are not checked: {error}")
+    return _of_log(opened(options, live.copy.directory), options, described).with_doubts(*doubts)
 
 
 def _headline(found: Diagnosis) -> str:
     where = f" at offset {found.offset}" if found.offset >= 0 else ""
     when = f", {clock(found.timestamp_ms, with_day=True, with_ms=True)} UTC" if found.timestamp_ms > 0 else ""
-    excerpt = f", in an excerpt that lacks {found.lacks}. Not checked: {found.unchecked}" if found.lacks else ""
-    return f"{found.verdict}{where}{when}{excerpt}."
+    extent = f", {found.extent}" if found.extent else ""
+    unchecked = f" Not checked: {found.unchecked}." if found.lacks else ""
+    return f"{found.verdict}{where}{when}{extent}.{unchecked}"
 
 
 def _print(found: Diagnosis) -> None:
@@ -136,6 +134,8 @@ def _print(found: Diagnosis) -> None:
             paint.paragraph(title, "title")
         if level == PROBLEM and found.precaution:
             paint.paragraph(f"Before any repair: {found.precaution}", BAD)
+        for doubt in found.doubts if level == PROBLEM else ():
+            paint.paragraph(f"In doubt: {doubt}.", WARN)
         for problem in found.of_level(level):
             paint.paragraph(problem.text(found.timestamp_ms), problem.kind.tone)
             if len(problem.subjects) > 1 and problem.subjects[0].topic is not None:

@@ -41,7 +41,8 @@ def add_edit(parser: argparse.ArgumentParser) -> None:
         "target",
         type=Path,
         metavar="TARGET",
-        help="path of the copy, which must not exist: a file if LOG is a file, otherwise a directory",
+        help="path of the copy, which must not exist: a file if LOG is a segment, a snapshot or an excerpt, otherwise a"
+        " directory",
     )
     option(
         "--drop",

@@ -81,7 +81,7 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
         "  pykraft log diff before.json after.json\n"
         "Secrets are compared, and printed as [hidden]. A saved image or a dump with hidden secrets has none to"
         " compare.\n"
-        "Exit code: 0 equal, 1 different, 2 error."
+        "Exit code: 0 equal, 1 different, 2 error, or a log lacks too much to tell."
     )
     where = "LOG, LOG@OFFSET, LOG@TIME (as for --until of image), or a .json file written by `pykraft log image`"
     parser.add_argument("left", type=Path, metavar="LEFT", help=where)
@@ -94,7 +94,7 @@ def add_diff(parser: argparse.ArgumentParser) -> None:
 def run_diff(options: argparse.Namespace) -> int:
     """Print the differences between two metadata images."""
     code, paint = DONE, Painter()
-    images = _image(options, str(options.left)), _image(options, str(options.right))
+    images, logs = zip(*(_image(options, str(each)) for each in (options.left, options.right)), strict=True)
     if any(has_hidden_secrets(each) for each in images):
         say("Not compared: the values of secrets, which a saved image or a dump hides. Name the binary logs for that")
     for path, left, right in differences(*images):
@@ -107,24 +107,29 @@ def run_diff(options: argparse.Namespace) -> int:
                 print(_as_json(shown))
             else:
                 _print_text(shown, paint)
+    for log in filter(None, logs if code == DONE else ()):
+        log.require_whole("cannot tell whether the images are equal")
     return code
 
 
-def _image(options: argparse.Namespace, text: str) -> dict[str, Any]:
+def _image(options: argparse.Namespace, text: str) -> tuple[dict[str, Any], StoredLog | None]:
+    """Return the image that an argument names, and its log unless it is a saved image."""
     path, _, point = text.rpartition("@")
     if not path or Path(text).exists():
         path, point = text, ""
     if path.lower().endswith((".json", ".json.gz")):
-        return read_json(Path(path), "an image from `pykraft log image`", _decode_image)
+        return read_json(Path(path), "an image from `pykraft log image`", _decode_image), None
     with Bar("replay") as bar:
         log = opened(options, log_path(path))
-        return image_to_json(_image_at(log, point or None, bar))
+        return image_to_json(_image_at(log, point or None, bar)), log
 
 
 def _decode_image(data: bytes) -> dict[str, Any]:
     found = json.loads(data.decode())  # Unlike msgspec, json reads the Infinity that `log image` writes for a quota.
     if not isinstance(found, dict):
         raise ValueError(f"it holds {type(found).__name__}, not an object")
+    if not found:
+        raise ValueError("the object is empty")
     if b"\\ud" in data.lower():
         json.dumps(found, ensure_ascii=False).encode()  # Raises UnicodeError for half of a surrogate pair.
     return found

@@ -55,6 +55,8 @@ def run_schedule(options: argparse.Namespace) -> int:
     with Bar("replay") as bar:
         session_s = Shape(image).session_timeout_ms / 1000
         schedule = recorded_schedule(log, image.offset, last, session_s, options.max_gap, bar)
+    if not schedule.steps:
+        raise UsageError(f"the log has no fault or change from offset {image.offset} to {last}: give an earlier --from")
     text = schedule.to_toml()
     sys.stdout.write(json.dumps(tomllib.loads(text)) + "\n" if options.json else text)
     say(

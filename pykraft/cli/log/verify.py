@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
@@ -36,6 +36,8 @@ def run_verify(options: argparse.Namespace) -> int:
         for finding in verifier.findings():
             count += 1
             print(json_text(finding.to_json()) if options.json else finding.line)
+    if not count and not verifier.batches:
+        raise UsageError(f"{options.log or log.root} has no records to verify")
     note_early_records(log, "the search for contradictions", use="got all other checks")
     files = len(log.segments) + len(log.checkpoints)
     checked = counted(files, "file"), counted(verifier.batches, "batch", "batches"), counted(verifier.records, "record")

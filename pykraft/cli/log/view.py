@@ -58,7 +58,7 @@ def run_view(options: argparse.Namespace) -> int:
             return trio.run(show_page, options, page, partial(page.read, log))
         with Bar("read") as bar:
             page.read_once(log, bar)
-        return export_page(options.export, page, len(page), "changes")
+        return export_page(options.export, page, reading, len(page), "changes")
 
 
 def _show_live(options: argparse.Namespace, page: ClusterPage, reading: Reading, log: StoredLog, live: LiveLog) -> int:

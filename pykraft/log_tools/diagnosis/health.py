@@ -16,6 +16,7 @@ from pykraft.log_tools.diagnosis.partition_health import PartitionTracker
 from pykraft.log_tools.diagnosis.problems import Mark, Subject
 from pykraft.log_tools.diagnosis.quorum_health import QuorumTracker
 from pykraft.log_tools.diagnosis.topic_health import TopicTracker
+from pykraft.log_tools.diagnosis.unproven_leaders import UnprovenLeaders
 from pykraft.log_tools.partial_image import UNKNOWN, UNKNOWN_INCARNATION, PartialImage
 from pykraft.log_tools.playback import Entry, Step
 from pykraft.raft.voter_set import VoterSet
@@ -33,7 +34,10 @@ class HealthTracker:
         self.earlier_cause = "the log does not go back to the cause"
         """The cause that is reported for a problem that already exists in the first image."""
         self.partitions, self.brokers, self.quorum = PartitionTracker(static_min_isr), BrokerTracker(), QuorumTracker()
-        self.topics = TopicTracker()
+        self.topics, self.unproven = TopicTracker(), UnprovenLeaders()
+        self.unread: range | None = None
+        """The offsets before the first image that the log has records of, if not all of them could be tracked."""
+        self._is_trimmed = image.offset >= 0
         self.migration_since = start = Mark(image.offset, 0)
         self._has_shared_address = any(shared_addresses(image))
         self._set_voters(voters)
@@ -63,12 +67,13 @@ class HealthTracker:
             _copied(self.quorum),
             _copied(self.topics),
         )
+        other.unproven = _copied(self.unproven)
         other.partitions.min_isr.clear()
         return other
 
     def forget_events(self) -> None:
         """Clear past events, such as elections and outages, but keep current states."""
-        for each in (self.partitions, self.brokers, self.quorum, self.topics):
+        for each in (self.partitions, self.brokers, self.quorum, self.topics, self.unproven):
             each.forget_events()
 
     def add(self, entry: Entry, image: MetadataImage) -> None:
@@ -76,6 +81,8 @@ class HealthTracker:
         if isinstance(entry, list):
             self.partitions.add_steps(entry, image, self._drop)
             self.topics.add_steps(entry)
+            if self._is_trimmed:
+                self.unproven.add_steps(entry, image, self.brokers.health)
             return
         mark = Mark(entry.offset, entry.time_ms)
         self.quorum.add(entry)
@@ -113,6 +120,8 @@ class HealthTracker:
         if lost and after and old:
             is_all = lost == old.directories and not is_first  # The records may not name every earlier directory.
             self.partitions.lose_directories(after, lost, is_all, image, mark)
+        if is_first and after and after.directories and after.fenced:
+            self.unproven.add_first_registration(after, image, has_lost_disk=bool(lost))
         if lacks_past:
             self.brokers.undate(key)
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from pykraft.common.wording import counted
+from pykraft.common.wording import counted, some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER
-from pykraft.log_tools.completeness import note_early_records
+from pykraft.log_tools.completeness import beginning, note_early_records
 from pykraft.log_tools.diagnosis.brokers import broker_problems
 from pykraft.log_tools.diagnosis.health import HealthTracker, Moment
 from pykraft.log_tools.diagnosis.last_replicas import precaution
@@ -20,6 +21,7 @@ from pykraft.log_tools.diagnosis.risks import broker_risks, cluster_risks, open_
 from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
 from pykraft.log_tools.diagnosis.topics import topic_changes
 from pykraft.log_tools.diagnosis.tracking import Tracking
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.history import unknown_topic
 from pykraft.log_tools.playback import Playback
 from pykraft.log_tools.points import NEVER, Window
@@ -35,6 +37,7 @@ NOT_IN_A_LOG: Final = (
 )
 """What a metadata log cannot show."""
 GAPS_ARE_IDLE: Final = "the missing records change nothing"
+NAMES_SHOWN_MAX: Final = 10
 _OFFSETS_REPLICAS: Final = 3
 _ORDER: Final = {kind: number for number, kind in enumerate(KINDS)}
 
@@ -44,7 +47,8 @@ class Diagnosis(NamedTuple):
 
     `assumed` names the settings that were assumed, `checked` what was examined, and `unchecked` what was not. For an
     incomplete text dump, `lacks` says what is missing, and `is_conclusive` is false if that could hide a problem.
-    `precaution` comes before every repair.
+    `doubts` has a sentence for each other reason why a problem may be hidden. `begins` is the first point of a trimmed
+    log. `precaution` comes before every repair.
     """
 
     offset: int
@@ -56,13 +60,39 @@ class Diagnosis(NamedTuple):
     lacks: str | None = None
     is_conclusive: bool = True
     precaution: str = ""
+    doubts: tuple[str, ...] = ()
+    begins: str | None = None
+
+    @property
+    def is_clean(self) -> bool:
+        """Whether the log shows that there is no problem."""
+        return self.is_conclusive and not self.doubts and not self.of_level(PROBLEM)
+
+    @property
+    def extent(self) -> str:
+        """The words after the verdict that say what the log lacks, or no text for a whole log."""
+        if self.lacks:
+            return f"in an excerpt that lacks {self.lacks}"
+        return f"in a log that begins at {self.begins}" if self.begins else ""
+
+    def with_doubts(self, *doubts: str) -> Diagnosis:
+        """Return the same diagnosis with more doubts."""
+        return self._replace(doubts=(*self.doubts, *doubts))
+
+    def require_verdict(self) -> None:
+        """Raise NotALogError if the diagnosis has found no problem, but cannot rule one out."""
+        if not self.is_clean and not self.of_level(PROBLEM):
+            reason = "the excerpt has too little for a diagnosis: give the whole dump, or a node's data directory"
+            if self.is_conclusive:
+                reason = f"cannot tell whether there is a problem: {self.doubts[0]}"
+            raise NotALogError(reason)
 
     @property
     def verdict(self) -> str:
         """The result in a few words."""
         if problems := self.of_level(PROBLEM):
             return counted(len(problems), "problem")
-        return "No problem found" if self.is_conclusive else "Cannot tell whether there is a problem"
+        return "No problem found" if self.is_clean else "Cannot tell whether there is a problem"
 
     def of_level(self, level: str) -> list[Problem]:
         """Return the problems of one level (`problem`, `risk` or `past`), with similar ones merged."""
@@ -104,17 +134,23 @@ def diagnose(
     playback = Playback(log, window, progress, is_whole=True)
     silences, coverage = Silences(), coverage_of(log.root)
     playback.require_start()
-    if window.has_begun(playback.image.offset, playback.time_ms):
+    if described is None:  # A running quorum may have had nothing to write.
+        window.require_records(log)
+    if reaches_snapshot := window.has_begun(playback.image.offset, playback.time_ms):
         note_early_records(
             log, "the diagnosis", playback.image.offset, use="were searched too, but may not prove every event"
         )
     tracking = Tracking(window, static_min_isr)
     health = tracking.begin(log, playback.image, playback.voters, progress, silences.watched)
+    if not reaches_snapshot:
+        health.unread = None
     entries = playback.entries(
         lambda start: silences.watched(window.batches(log, progress, start, joined=True), playback.image)
     )
     tracking.follow(health, entries, playback.image)
     image, offset, risks = playback.image, playback.image.offset, []
+    if offset < 0:
+        raise NotALogError(f"{log.root} has no records to diagnose")
     if image.transaction_start_offset is not None:
         risks.append(open_transaction(image.transaction_start_offset, image.transaction_name))
         image.apply(AbortTransactionRecord(), offset, image.epoch)
@@ -122,9 +158,7 @@ def diagnose(
         raise unknown_topic(topic, image.topics_by_name)
     is_chosen, window = None if topic is None else topic.__eq__, window._replace(last=offset)
     diagnosis = diagnosis_of(health, image, playback.time_ms, view, is_chosen)
-    diagnosis = completed(
-        diagnosis._replace(problems=diagnosis.problems + risks), silences, coverage, window, is_chosen
-    )
+    diagnosis = completed(diagnosis._replace(problems=diagnosis.problems + risks), silences, log, window, is_chosen)
     if topic is not None and topic not in image.topics_by_name:
         return diagnosis._replace(is_conclusive=False, unchecked=f"topic {topic}, whose name is not in the excerpt")
     return diagnosis
@@ -133,15 +167,21 @@ def diagnose(
 def completed(
     found: Diagnosis,
     silences: Silences,
-    coverage: Coverage | None,
+    log: StoredLog | None,
     window: Window,
     is_chosen: Callable[[str], bool] | None,
 ) -> Diagnosis:
-    """Add quorum outages to a diagnosis. If the log has gaps, drop or qualify the findings that it does not prove."""
+    """Add quorum outages to a diagnosis, and what its log covers. Raises OSError.
+
+    If the log has gaps, drop or qualify the findings that it does not prove.
+    """
+    coverage = None if log is None else coverage_of(log.root)
     if coverage is None:
         outages = quorum_outages(silences.within(window))
     else:
         found, outages = _of_excerpt(found, coverage, window, is_chosen), proven_outages(coverage, window)
+    if log is not None:
+        found = found._replace(begins=beginning(log)).with_doubts(*log.doubts)
     return found._replace(problems=_sorted([*found.problems, *(outages if is_chosen is None else ())]))
 
 
@@ -229,7 +269,27 @@ def diagnosis_of(
     assumed = next(filter(None, map(assumption, settings)), None)
     return Diagnosis(
         image.offset, now_ms, _sorted(problems), assumed, checked, unchecked, precaution=precaution(moment)
-    )
+    ).with_doubts(*_doubts(moment))
+
+
+def _doubts(moment: Moment) -> Iterator[str]:
+    health, topics = moment.health, moment.image.topics_by_id
+    proven = health.partitions.empty_leaders
+    partitions = defaultdict[int, list[str]](list)
+    for key, broker in sorted(health.unproven.found.items()):
+        if key[0] in topics and topics[key[0]].name in moment.topics and key not in proven:
+            partitions[broker].append(f"{topics[key[0]].name}-{key[1]}")
+    for broker, names in sorted(partitions.items()):
+        yield (
+            f"broker {broker} may have come back with an empty disk and become the leader of"
+            f" {some(sorted(names), NAMES_SHOWN_MAX)}, since the log no longer has its earlier log directories: check"
+            " that the old messages are still there"
+        )
+    if health.unread:
+        yield (
+            f"the log lacks records, or has damaged ones, between offsets {health.unread[0]} and {health.unread[-1]},"
+            f" so events may be missed there: give another node's log, or begin after the snapshot with --from"
+        )
 
 
 def _sorted(problems: list[Problem]) -> list[Problem]:

@@ -37,13 +37,18 @@ class Tracking:
         other events depend on states that these records do not show.
         """
         losses: list[dict[PartitionKey, Loss]] = [{}, {}]
+        unread = None
+        if log.size and log.start_offset <= image.offset and not log.has_records_up_to(image.offset):
+            unread = range(log.start_offset, image.offset + 1)
         for stretch in stretches_before(log, image, progress):
             health = HealthTracker(stretch.image, None, self._static_min_isr)
             health.partitions.unclean, health.partitions.empty_leaders = losses
+            health.unread = unread and range(unread.start, stretch.start.offset)
             self.follow(health, stretch.entries(Window(), progress, watch), stretch.image)
             if stretch.image.offset == image.offset and stretch.image.brokers.keys() == image.brokers.keys():
                 health.resume(stretch.image, image, voters)
                 return health
+            unread = range(log.start_offset, image.offset + 1)
             if (last := stretch.image.offset) >= stretch.start.offset:
                 warn_once(
                     f"{log.root}: of the events from offset {stretch.start.offset} up to offset {last}, only unclean"
@@ -56,6 +61,7 @@ class Tracking:
             ]
         health = HealthTracker(image, voters, self._static_min_isr)
         health.partitions.unclean, health.partitions.empty_leaders = losses
+        health.unread = unread
         return health
 
     def follow(self, health: HealthTracker, entries: Iterable[Entry], image: MetadataImage) -> None:

@@ -75,6 +75,7 @@ class Inputs(msgspec.Struct):
 
     def _add_log(self, log: StoredLog, name: str) -> None:
         require_binary(log.root, "a recovery")
+        log.require_no_doubt("a recovery could lose records")
         self.logs.append(log)
         self.names.append(name)
         data = log_directory(log).parent

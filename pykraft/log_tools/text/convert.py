@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from pykraft.common.user_files import read_lines
 from pykraft.image.metadata_version import FEATURE_NAME
@@ -22,7 +22,7 @@ from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.text.coverage import Coverage, fits_idle_time, gaps_in
 from pykraft.log_tools.text.entries import ENTRY_CHARACTERS_MAX
 from pykraft.log_tools.text.excerpt import EarlyChange, Excerpt
-from pykraft.log_tools.text.parser import UNKNOWN, Parser, TextRecord, TextSnapshot
+from pykraft.log_tools.text.parser import UNKNOWN, Defects, Parser, TextRecord, TextSnapshot
 from pykraft.protocol.messages.snapshot_header_record import SnapshotHeaderRecord
 
 RECORDS_MAX: Final = 10_000_000
@@ -32,11 +32,20 @@ _BOOTSTRAP_OFFSET_MAX: Final = 3
 _OFFSET_BYTES: Final = 8
 
 
+class Original(NamedTuple):
+    """The records and snapshots of a text as they were read, without any stand-ins."""
+
+    records: Sequence[TextRecord]
+    snapshots: Sequence[tuple[OffsetAndEpoch, list[TextRecord]]]
+    defects: Defects
+
+
 class Conversion:
     """Converts a text dump to binary log files.
 
     `lacks` has a sentence for each thing that is missing from the text. `early_changes` are changes of partitions whose
     earlier state is unknown. An incomplete text also gets a `coverage`, and `files_as_read` with only its real records.
+    `doubts` say why the records may be wrong. `original` is kept if there is a coverage or a doubt.
     """
 
     def __init__(self, path: Path, shown: Path, directory: Path) -> None:
@@ -45,6 +54,7 @@ class Conversion:
         self.early_changes: Sequence[EarlyChange] = ()
         self.coverage: Coverage | None = None
         self.files_as_read: list[Path] = []
+        self.doubts: tuple[str, ...] = ()
         self._misses_changes = self._had_running_broker = False
         self._shown, self._directory = shown, directory
         parser = self._parse(path)
@@ -59,6 +69,7 @@ class Conversion:
             base = None
         start = first if base is None else min(first, base[0].offset)
         is_whole = self._check(start, records, [] if base is None else base[1], parser)
+        as_read = records, snapshots
         if not is_whole or (base is None and first > 0):
             readable, snapshot = [each for each in records if each.value is not None], base
             records, base = self._make_replayable(records, base)
@@ -70,11 +81,20 @@ class Conversion:
                 )
             self._write_as_read(readable, snapshots)
             snapshots = [] if base is None else [base]
+        self.original = self._original(*as_read, parser)
         for end, content in snapshots:
             self._write_snapshot(end, content)
         if records:
             with open(directory / segment_name(start), "xb", opener=open_private) as file:
                 file.writelines(_batches(start, records))
+
+    def _original(
+        self, records: list[TextRecord], snapshots: list[tuple[OffsetAndEpoch, list[TextRecord]]], parser: Parser
+    ) -> Original | None:
+        if (coverage := self.coverage) is None and not self.doubts:
+            return None
+        idle = sum(map(len, coverage.gaps)) if coverage is not None and coverage.seems_idle else None
+        return Original(records, snapshots, Defects(parser.unnumbered, parser.unplaced, parser.damaged_batches, idle))
 
     def _parse(self, path: Path) -> Parser:
         parser = Parser()
@@ -148,7 +168,8 @@ class Conversion:
         if records and records[-1].offset - start > RECORDS_MAX:
             raise self._too_large()
         if parser.damaged_batches:
-            self.lacks.append(f"{parser.damaged_batches} batch(es) had a wrong CRC, so their records may be wrong")
+            self.doubts = (f"{parser.damaged_batches} batch(es) had a wrong CRC, so their records may be wrong",)
+            self.lacks += self.doubts
         if parser.adjusted:
             self.lacks.append(f"{parser.adjusted} record(s) do not match Kafka's schema: only known fields are read")
         known = len(self.lacks)
@@ -223,6 +244,8 @@ class Conversion:
             and (self._had_running_broker or bool(parser.idle_offsets))
             and fits_idle_time(timed, parser.idle_offsets)
         )
+        if parser.inherited is not None:  # The copy has lost the header lines, which told more than the times.
+            seems_idle = parser.inherited.idle == sum(map(len, gaps)) and not (unread or self._misses_changes)
         state = [each._replace(offset=start - 1, timestamp_ms=0) for each in content if each.value is not None]
         return Coverage([*state, *records], gaps, unread, not parser.unnumbered, seems_idle)
 

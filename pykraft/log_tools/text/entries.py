@@ -14,7 +14,7 @@ _START: Final = re.compile(
     r"(?P<batch>baseOffset:\s*[0-9])|(?P<record>\boffset: [0-9]+ (?:isValid|CreateTime|LogAppendTime)|\| offset:)"
     r'|(?P<json>\{\s*"offset":)|(?P<segment>(?:Log s|S)tarting offset:|Dumping\s)'
     rf"|(?P<payload>payload:(?=\s*(?:\\?\{{|$|Error))|{BARE_RECORD})"
-    r"|(?P<snapshot>Snapshot end offset:|KRaft bootstrap snapshot)"
+    r"|(?P<snapshot>Snapshot end offset:|KRaft bootstrap snapshot)|(?P<edited>Edited excerpt:)"
 )
 _START_OR_STRING: Final = re.compile(rf'{_START.pattern}|"(?>[^"\\]|\\.)*+"?')
 _QUOTE: Final = re.compile(r"[\s>]*")

@@ -45,6 +45,9 @@ _CONTENT: Final = re.compile(
     rf"(payload:|(?={BARE_RECORD})|controlType:|LeaderChange:|SnapshotHeader|SnapshotFooter|KRaftVersion|KRaftVoters)\s*"
 )
 _SNAPSHOT: Final = re.compile(rf"Snapshot end offset:{_NUMBER},\s*epoch:\s*([0-9]{{1,9}})")
+_EDITED: Final = re.compile(
+    rf"Edited excerpt:\s*unnumbered:{_NUMBER}unplaced:{_NUMBER}wrongCrc:{_NUMBER}(?:idle:{_NUMBER})?"
+)
 _CONTROL_TYPES: Final = {
     "LeaderChange:": ControlRecordType.LEADER_CHANGE,
     "SnapshotHeader": ControlRecordType.SNAPSHOT_HEADER,
@@ -84,6 +87,25 @@ class TextSnapshot:
     records: list[TextRecord] = field(default_factory=list)
 
 
+class Defects(NamedTuple):
+    """The defects of an excerpt that the records of its edited copy do not show. The counts are those of `Parser`.
+
+    `idle` is the number of missing records if they all seemed to be NoOpRecords and elections.
+    """
+
+    unnumbered: int
+    unplaced: int
+    damaged_batches: int
+    idle: int | None
+
+    def line(self) -> str:
+        """Return the first line of an edited copy."""
+        line = (
+            f"Edited excerpt: unnumbered: {self.unnumbered} unplaced: {self.unplaced} wrongCrc: {self.damaged_batches}"
+        )
+        return line if self.idle is None else f"{line} idle: {self.idle}"
+
+
 class _Batch(NamedTuple):
     first: int = 0
     last: int = -1
@@ -117,6 +139,8 @@ class Parser:
         self.busy_offsets: set[int] = set()
         """The first missing offset of each batch whose size shows that more than NoOpRecords is missing."""
         self.unnumbered = self.unplaced = self.adjusted = self.damaged_batches = self.undecoded = 0
+        self.inherited: Defects | None = None
+        """The defects of the excerpt of which this text is an edited copy."""
         self._target = self.records
         self._batch, self._batch_number = _Batch(), 0
         self._last = TextRecord(0, UNKNOWN, 0, 0, None, None)
@@ -134,6 +158,7 @@ class Parser:
             "record": self._on_record,
             "payload": self._on_payload,
             "json": self._on_json,
+            "edited": self._on_edited,
         }
         for kind, parts in entries(lines):
             text = _unwrapped(parts)
@@ -193,6 +218,16 @@ class Parser:
             self.idle_offsets.update({*offsets} - known.keys())
         elif batch.size:
             self.busy_offsets.add(next(each for each in offsets if each not in known))
+
+    def _on_edited(self, text: str) -> None:
+        found = _EDITED.match(text)
+        defects = Defects(0, 1, 0, None)  # A line that was cut may have had any of them.
+        if found is not None:
+            defects = Defects(int(found[1]), int(found[2]), int(found[3]), int(found[4]) if found[4] else None)
+        self.inherited = defects
+        self.unnumbered += defects.unnumbered
+        self.unplaced += defects.unplaced
+        self.damaged_batches += defects.damaged_batches
 
     def _on_segment(self, text: str) -> None:
         self._end_batch(None)

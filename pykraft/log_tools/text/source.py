@@ -10,7 +10,7 @@ from typing import Final
 
 from pykraft.log_tools.archives import private_directory
 from pykraft.log_tools.errors import NotALogError, warn_once
-from pykraft.log_tools.text.convert import Conversion
+from pykraft.log_tools.text.convert import Conversion, Original
 from pykraft.log_tools.text.coverage import Coverage
 from pykraft.log_tools.text.entries import BARE_RECORD, COLOUR
 from pykraft.log_tools.text.excerpt import EarlyChange
@@ -72,6 +72,16 @@ def early_changes(root: Path) -> Sequence[EarlyChange]:
 def coverage_of(root: Path) -> Coverage | None:
     """Return the records and gaps of a log that was converted from an incomplete text dump, otherwise None."""
     return _conversions[root].coverage if root in _conversions else None
+
+
+def doubts_of(root: Path) -> tuple[str, ...]:
+    """Return a sentence for each reason why the records that a text dump has may be wrong."""
+    return _conversions[root].doubts if root in _conversions else ()
+
+
+def original_of(root: Path) -> Original | None:
+    """Return what was read from a text dump that is incomplete or in doubt, otherwise None."""
+    return _conversions[root].original if root in _conversions else None
 
 
 def files_as_read(root: Path) -> list[Path]:
