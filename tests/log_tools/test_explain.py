@@ -22,7 +22,7 @@ def test_the_fields_listed_by_log_explain_cover_each_byte_of_a_batch_exactly_onc
             parts = list(explain(data))
             assert not [part for part in parts if part.error]
             expected = bytearray(data)
-            for part in (each for each in parts if each.value == "[hidden]"):
+            for part in (each for each in parts if each.value in ("[hidden]", "[hidden] (right)")):
                 expected[part.position : part.position + len(part.data)] = part.data
                 assert len(part.data.rstrip(b"\0")) <= 2, "only the length of a secret is shown"
             assert b"".join(part.data for part in parts) == expected
