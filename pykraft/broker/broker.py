@@ -29,10 +29,11 @@ from pykraft.broker.state import HOST, Answers, BrokerState, Partition, Simulate
 from pykraft.broker.switch_interval import short_switch_interval
 from pykraft.common import real_time
 from pykraft.common.descriptors import require_descriptors
-from pykraft.common.polling import wait_cancellably
+from pykraft.common.polling import is_true, wait_cancellably
 from pykraft.controller.releases import Release
+from pykraft.faults.errors import FaultError
 from pykraft.faults.mistakes import Explained
-from pykraft.faults.requests import api_key, is_true
+from pykraft.faults.requests import api_key
 from pykraft.gate import Gate
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey, response_class
@@ -302,7 +303,7 @@ class SimulatedBroker(Explained):
         def is_over() -> bool:
             nonlocal is_met, missing
             try:
-                is_met, missing = is_true(condition(self)), ""
+                is_met, missing = is_true(condition(self), FaultError), ""
             except KeyError as error:
                 missing = f"; the condition raised {error!r}"
             return is_met or self.failure is not None
@@ -315,7 +316,7 @@ class SimulatedBroker(Explained):
             )
 
     def wait_unfenced(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
-        """Wait until the controller has unfenced the broker. Raises SimulatedBrokerError.
+        """Wait until the broker runs, and the controller has unfenced it. Raises SimulatedBrokerError.
 
         If the broker may be fenced without knowing it yet, this waits for the response to a new heartbeat.
         """
@@ -329,7 +330,10 @@ class SimulatedBroker(Explained):
             # Missed heartbeats are the only evidence, but heartbeats also get no response while no controller serves.
             may_be_fenced = self._state.has_been_away or self._state.read_controller is None
             is_outdated = may_be_fenced and begun_s - lifecycle.fenced_as_of_s > self.heartbeat_interval_s
-        self.wait(lambda _: not self.fenced and (not is_outdated or lifecycle.fenced_as_of_s >= begun_s), timeout_s)
+        self.wait(
+            lambda _: self.running and not self.fenced and (not is_outdated or lifecycle.fenced_as_of_s >= begun_s),
+            timeout_s,
+        )
 
     def ask(self, request: Message, timeout_s: float = REQUEST_TIMEOUT_S) -> Any:
         """Send a request, such as AlterPartition, to the controller as this broker, and return the response.

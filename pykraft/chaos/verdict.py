@@ -19,6 +19,7 @@ from pykraft.chaos.input_and_output import ReadOutput
 from pykraft.chaos.report import ChaosReport, FaultRow, Figures
 from pykraft.chaos.service import Service
 from pykraft.chaos.traces import Tracer
+from pykraft.common.wording import some
 
 STEPS_NAMED_MAX: Final = 5
 OUTPUT_KINDS: Final[tuple[Kind, ...]] = ("missing", "repeated")
@@ -152,6 +153,8 @@ def _reasons_against_any_verdict(history: History) -> Iterator[str]:
         steps = [fault for fault in history.faults if fault.number in history.scheduled]
         if not any(step.took_effect for step in steps):
             yield "no step of the schedule took effect" if steps else "the run ended before any fault"
+    if history.unmet_rules:
+        yield f"a rule of --faults never fired: correct {some(history.unmet_rules)}, or give it `optional = true`"
     if history.unhealed is not None:
         yield f"the cluster did not heal: {history.unhealed}"
 

@@ -24,6 +24,7 @@ from pykraft.cli.signals import until_signal
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line
 from pykraft.common.written_files import write_private, write_whole
+from pykraft.faults.rule import Rule
 from pykraft.testing.chaos.application import Application
 from pykraft.testing.chaos.cluster_faults import SEEDS_DRAWN
 from pykraft.testing.chaos.input_template import input_template
@@ -103,7 +104,8 @@ class _Runs:
             options.command, values, sys.stderr.fileno() if options.json else None, options.instances
         )
         prepare = partial(faults_of(cluster).chaos_driver, replace(self._run_options, seed=seed), application)
-        report = await _run_application(await trio.to_thread.run_sync(prepare), application)
+        planned = list(cluster.rules) if options.faults else []
+        report = await _run_application(await trio.to_thread.run_sync(prepare), application, planned)
         self.reports.append(report)
         if not options.json:
             painter = Painter()
@@ -158,8 +160,11 @@ def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None
             options.log_dirs = 2
 
 
-async def _run_application(run: ChaosDriver, application: Application) -> ChaosReport:
-    """Run the application until it exits or the chaos run is over, and return the run's report."""
+async def _run_application(run: ChaosDriver, application: Application, planned: list[Rule[Any]]) -> ChaosReport:
+    """Run the application until it exits or the chaos run is over, and return the run's report.
+
+    `planned` has the rules of --faults.
+    """
     crash = exited_s = None
     await trio.to_thread.run_sync(run.begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
     try:
@@ -174,5 +179,5 @@ async def _run_application(run: ChaosDriver, application: Application) -> ChaosR
             say(f"{instance.name.capitalize()} {how}.")
     finally:
         with trio.CancelScope(shield=True):
-            report = await trio.to_thread.run_sync(partial(run.finish, crash, exited_s, Path()))
+            report = await trio.to_thread.run_sync(partial(run.finish, crash, exited_s, Path(), planned))
     return report

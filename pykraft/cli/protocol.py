@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, Final, NoReturn, TypeVar
 
-from pykraft.cli.common import DONE, add_commands
+from pykraft.cli.common import CANNOT_RUN, DONE, add_commands
 from pykraft.cli.pipes import only_prints
 from pykraft.common.documents import DocumentError, decode_json
 from pykraft.common.user_files import MIB, read_lines, size_text
@@ -54,7 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Read JSON objects from stdin, one per line, and print one JSON object for each. `name` is Kafka's class name"
         " (FetchRequestData, PartitionRecord), and messages are in the format of Kafka's JSON converters. An invalid"
-        ' line prints {"error": …} and does not stop the command.'
+        ' line prints {"error": …} and does not stop the command, which then ends with exit code 2.'
     )
     parser.epilog = _example("decode")
     for name, action in add_commands(parser, _SUMMARIES).items():
@@ -73,14 +73,16 @@ def _example(action: str) -> str:
 def run(args: argparse.Namespace) -> int:
     """Print a result or an error for every line of stdin."""
     handler = _ANSWERS[args.action]
-    records = getattr(args, "records", False)
+    records, code = getattr(args, "records", False), DONE
     for line in read_lines(sys.stdin.buffer, LINE_BYTES_MAX):
         if line is not None and line.isspace():
             continue
         result = answered(handler, line, records)
         sys.stdout.write(json.dumps(result, separators=(",", ":"), allow_nan=False) + "\n")
         sys.stdout.flush()
-    return DONE
+        if "error" in result:
+            code = CANNOT_RUN
+    return code
 
 
 def answered(answer: Callable[[Object, bool], Object], line: bytes | None, records: bool) -> Object:

@@ -8,6 +8,7 @@ from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option
 from pykraft.common.progress import Bar
+from pykraft.common.wording import counted
 from pykraft.simulator.seeds import SCENARIOS, play_all
 
 SEEDS: Final = range(1, 1001)
@@ -58,5 +59,5 @@ def simulate(options: argparse.Namespace) -> int:
                 text = f"{report}\nagain: {again} {outcome.seed}\n"
                 print(json.dumps(outcome._asdict()) if options.json else text, flush=True)
     if not options.json:
-        print(f"{len(options.seeds)} seeds, {failed} failed")
+        print(f"{counted(len(options.seeds), 'seed')}, {failed} failed")
     return CHECK_FAILED if failed else DONE

@@ -267,7 +267,7 @@ async def hand_over(
                 raise
         else:
             last_read_s, known = trio.current_time(), [facts.address, *controllers, *facts.addresses(facts.voters)]
-            step = next_step(facts, leaving, wanted)
+            step = (None if reported else _correct_ids(facts, leaving)) or next_step(facts, leaving, wanted)
             if not execute or step.turn in (Turn.YOURS, Turn.DONE):
                 return facts, step
             if step.text != reported:
@@ -278,6 +278,17 @@ async def hand_over(
                     return facts, _failed(step.request, step.commands, failure)
                 report(f"The voter change failed and will be retried: {failure.reason}")
         await trio.sleep(POLL_INTERVAL_S)
+
+
+def _correct_ids(facts: ClusterFacts, leaving: Collection[int]) -> Step | None:
+    """Return a step for the operator if a leaving id is unknown, since that controller would count as removed."""
+    if unknown := set(leaving) - facts.voters.keys() - facts.image.controllers.keys():
+        return Step(
+            Turn.YOURS,
+            f"Controller {_ids(unknown)} is neither a voter nor registered: give --leaving the ids of the controllers"
+            f" to remove. The voters are {_ids(facts.voters)}.",
+        )
+    return None
 
 
 class _Failure(NamedTuple):

@@ -6,6 +6,7 @@ import math
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from types import CoroutineType, GeneratorType
 from typing import Final, TypeVar
 
 import trio
@@ -15,6 +16,16 @@ from pykraft.common import real_time
 T = TypeVar("T")
 
 POLL_INTERVAL_S: Final = 0.05
+
+
+def is_true(result: object, error: type[Exception] = TypeError) -> bool:
+    """Return `bool(result)`. Raises `error` for a coroutine or a lazy iterator, which would always be true."""
+    if isinstance(result, CoroutineType):
+        result.close()
+        raise error("the condition returns a coroutine, which is always true: give a plain function")
+    if type(result) in (GeneratorType, map, filter):
+        raise error("the condition returns an iterator, which is always true: use all() or any()")
+    return bool(result)
 
 
 def poll(

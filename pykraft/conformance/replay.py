@@ -37,8 +37,11 @@ async def replay_case(
     show: Callable[[str, list[str]], None],
     address: str | None = None,
     security: ClientSecurity | None = None,
-) -> None:
-    """Replay a case against the report's controller, or the one at `address`. Raises ReportError, OSError."""
+) -> bool:
+    """Replay a case against the report's controller, or the one at `address`. Raises ReportError, OSError.
+
+    Return whether the report has the whole case.
+    """
     if report.target.kind != "controller":
         raise ReportError("only controller cases can be replayed: run another case again with --case")
     result = next((each for each in report.cases if each.id == case_id.upper()), None)
@@ -56,6 +59,7 @@ async def replay_case(
             target.delete_at_end(*replay.topics)
             for broker_id in replay.broker_ids:
                 target.send_at_end(UnregisterBrokerRequestData(broker_id))
+    return not result.wire_is_cut
 
 
 def _without_polls(wire: list[Exchange]) -> tuple[list[Exchange], set[Uuid]]:

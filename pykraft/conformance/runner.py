@@ -110,6 +110,10 @@ class Selection:
         wanted = not self.run or any(_matches_pattern(case.id, pattern) for pattern in self.run)
         return wanted and not any(_matches_pattern(case.id, pattern) for pattern in self.skip)
 
+    def by_entry(self, results: Sequence[Result]) -> dict[str, list[Result]]:
+        """Return the results of the cases that each entry of `run` has selected."""
+        return {pattern: [each for each in results if _matches_pattern(each.id, pattern)] for pattern in self.run}
+
     def missing(self, case: Case[Any], release: Release) -> str | None:
         """Return why a selected case cannot run, or None if it can."""
         if not case.applies_to(release):

@@ -20,7 +20,7 @@ from pykraft.conformance.case import Group, Option
 from pykraft.conformance.causes import causes
 from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.known import KnownFailures
-from pykraft.conformance.report import SUITE, Report, Verdict, reason, summary
+from pykraft.conformance.report import SUITE, Report, Result, Verdict, reason, summary
 from pykraft.conformance.runner import Selection, SelectionError, T, require_target, run
 from pykraft.conformance.terminal import REASONS_MAX, Line, Progress, print_plain, report_lines
 from pykraft.journal.text import utc
@@ -76,8 +76,9 @@ async def run_suite(
 
     `target_arguments` are the command-line arguments that identify the target.
 
-    Raises SelectionError if the selection is invalid or every case was skipped, SkippedError if the target is
-    unsuitable, and OSError if a file cannot be written. Also raises UserFileError and FormatVersionError.
+    Raises SelectionError if the selection is invalid, or if all cases of the run or of one --case were skipped. Raises
+    SkippedError if the target is unsuitable, and OSError if a file cannot be written. Also raises UserFileError and
+    FormatVersionError.
     """
     output.check_files()
     facts = await target.facts()
@@ -122,10 +123,18 @@ async def run_suite(
     output.write(report)
     if output.rewrite_known and output.known_failures is not None:
         known.write(output.known_failures, results)
-    if all(each.verdict is Verdict.SKIP for each in results):
+    _require_tested("nothing was tested, because every selected case was skipped", results)
+    if (code := exit_code(report)) == PASSED:
+        for entry, own in selection.by_entry(results).items():
+            _require_tested(f"nothing of --case {entry} was tested, because each such case was skipped", own)
+    return code
+
+
+def _require_tested(problem: str, results: Sequence[Result]) -> None:
+    """Raise SelectionError if there are results, and each is that of a skipped case."""
+    if {each.verdict for each in results} == {Verdict.SKIP}:
         reasons = "; ".join(list(dict.fromkeys(map(reason, results)))[:REASONS_MAX])
-        raise SelectionError(f"nothing was tested, because every selected case was skipped ({reasons})")
-    return exit_code(report)
+        raise SelectionError(f"{problem} ({reasons})")
 
 
 def _write_private(path: Path, data: bytes, mode: str = "wb") -> None:

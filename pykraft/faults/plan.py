@@ -75,3 +75,5 @@ def load_plan(path: Path, rules: Rules) -> None:
                 kind.make(rules, options)
             except FaultError as error:
                 raise FaultError(f"{path}: [[{name}]] number {number}: {error}") from None
+    if not any(plan.values()):
+        raise FaultError(f"{path}: the fault plan has no rule: add one that begins with [[on]], or leave out --faults")

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, fields
 from functools import partial
-from types import GeneratorType
 from typing import Any, Final, Generic, TypeAlias
 
 import trio
@@ -208,16 +207,6 @@ def check_function(name: str, function: object) -> None:
     """
     if not callable(function) or inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
         raise FaultError(f"{name}={function!r}: give a plain function, without async or yield")
-
-
-def is_true(result: object) -> bool:
-    """Return `bool(result)`. Raises FaultError for a coroutine or a lazy iterator, which would always be true."""
-    if inspect.iscoroutine(result):
-        result.close()
-        raise FaultError("the condition returns a coroutine, which is always true: give a plain function")
-    if type(result) in (GeneratorType, map, filter):
-        raise FaultError("the condition returns an iterator, which is always true: use all() or any()")
-    return bool(result)
 
 
 def match_requests(

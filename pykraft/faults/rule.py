@@ -180,6 +180,11 @@ class Rule(Generic[T]):
         return len(self._held)
 
 
+def unmet_rules(rules: Iterable[Rule[Any]]) -> list[Rule[Any]]:
+    """Return the rules that have never fired, and are not `optional`."""
+    return [rule for rule in rules if not rule.applied and not rule.optional]
+
+
 class RulesInForce(Protocol):
     """The rules that an interceptor applies, in the order of evaluation."""
 
@@ -255,8 +260,7 @@ class Rules:
         for rule in rules:
             if rule.failure is not None:
                 raise rule.failure
-        unmet = [rule for rule in rules if not rule.applied and not rule.optional]
-        if unmet:
+        if unmet := unmet_rules(rules):
             raise UnmetRuleError(
                 f"{', '.join(map(repr, unmet))}; {self.seen()}. Use optional=True for a rule that may never fire"
             )

@@ -14,7 +14,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import NodeExistsError, NoNodeError, NotEmptyError
 
 from pykraft.common.address import HostPort
-from pykraft.common.polling import poll
+from pykraft.common.polling import is_true, poll
 from pykraft.common.znode_edits import check_path, exists_error, not_empty_error, znode_data
 from pykraft.lab.facts import zookeeper_session
 from pykraft.lab.ports import HOST
@@ -184,7 +184,7 @@ class ZooKeeperNode(Node):
 
     def wait(self, condition: Callable[[ZooKeeperNode], object], timeout_s: float = 10.0) -> None:
         """Poll until `condition(self)` is true, for example to wait for a dual write. Raises TimeoutError."""
-        if not poll(lambda: condition(self), timeout_s):
+        if not poll(lambda: is_true(condition(self)), timeout_s):
             raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
 
     @contextmanager

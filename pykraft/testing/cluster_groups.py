@@ -33,13 +33,16 @@ def stable_assignment(brokers: ClusterBrokers, group_id: str) -> dict[str, list[
 
 
 def require_consumed(brokers: ClusterBrokers, group_id: str) -> None:
-    """Raise NotYetError unless the group has at least one topic, and its committed offsets show no lag in any topic."""
+    """Raise NotYetError unless a topic of the group has had a record, and the committed offsets show no lag in any."""
     group, commits = _find(brokers, group_id)
-    for topic in _topics(group, commits):
+    topics = _topics(group, commits)
+    for topic in topics:
         brokers.require_settled(topic)
     lags = _lags(brokers, group, commits)
     if not lags or any(lags.values()):
         raise NotYetError(_describe(brokers, group, commits))
+    if not any(each.log.end_offset for topic in topics for each in brokers.leaders_of(topic)):
+        raise NotYetError(f"its topics {topics[:SHOWN_MAX]} have never had a record, so it has consumed nothing")
 
 
 def describe_groups(brokers: ClusterBrokers) -> list[str]:

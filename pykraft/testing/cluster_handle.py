@@ -359,7 +359,8 @@ class Cluster(Quorum):
         """Wait until a consumer group has committed offsets past all records of its topics. Raises WaitTimeoutError.
 
         This covers the records that `records` returns, in the topics that the members subscribe to. For an empty group,
-        it covers the topics of the last members and the topics with committed offsets.
+        it covers the topics of the last members and the topics with committed offsets. If none of these topics has ever
+        had a record, the call waits for the first.
         """
         check_name("group", group)
         look = partial(cluster_groups.require_consumed, self._brokers, group)

@@ -624,10 +624,11 @@ class Handle(SetUpCalls):
         """Wait until a controller ends by itself, through a crash or because its log cannot be written."""
 
         def has_ended() -> bool:
-            return not self.is_running or any(each.has_ended_by_itself for each in self._threads)
+            return any(each.has_ended_by_itself for each in self._threads)
 
         if not self._state.history.changes.wait_for(has_ended, timeout_s):
-            raise WaitTimeoutError(f"the controller at {self.address} still runs after {timeout_s} s")
+            state = "still runs" if self.is_running else "was stopped or killed, and has not ended by itself"
+            raise WaitTimeoutError(f"the controller at {self.address} {state} after {timeout_s} s")
 
     @abstractmethod
     def check(self) -> None:
@@ -668,6 +669,7 @@ class Handle(SetUpCalls):
             state.drop_rules()
         self.migration.go()
         self.start()
+        self._state.history.last_reset = self.mark()
         self.journal.clear()
         for state in self._states:
             state.timeline.clear()

@@ -58,6 +58,8 @@ class History:
         self.lock = threading.RLock()
         self.last_event = 0
         self._id = os.urandom(4).hex()
+        self.last_reset = Mark(self._id, 0, 0)
+        """The position up to which `reset` has forgotten the requests and events."""
 
     def mark(self) -> Mark:
         """Return a mark with the numbers of the latest request and event."""

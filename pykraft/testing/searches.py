@@ -8,10 +8,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
+from pykraft.common.polling import is_true
 from pykraft.faults.changes import Changes
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
 from pykraft.faults.migration import state_named
-from pykraft.faults.requests import Match, check_function, error_named, is_true
+from pykraft.faults.requests import Match, check_function, error_named
 from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.journal.request import Request
@@ -38,6 +39,7 @@ class RequestSearch:
         self._scope = state.rules.scope
         self._match = dataclasses.replace(match.within(self._scope), scope=None)
         self._has_mark = since is not None
+        self._history = state.history
         self._after = state.history.resolve(since).last_request
         self._error = None if error is None else ANY_ERROR if error == ANY_ERROR else error_named(error).name
         self._found: list[Request] = []
@@ -67,6 +69,8 @@ class RequestSearch:
         return WaitTimeoutError("; ".join(filter(None, [str(error), self._dropped()])))
 
     def _dropped(self) -> str | None:
+        if self._has_mark and self._after < self._history.last_reset.last_request:
+            return "reset() has dropped requests"
         has_dropped = self._journal.has_dropped(self._match.api, self._after)
         return f"the journal has dropped older {self._api}requests" if has_dropped else None
 
@@ -117,6 +121,7 @@ class EventSearch:
     ) -> None:
         self._timeline = state.timeline
         self._has_mark = since is not None
+        self._history = state.history
         self._after = state.history.resolve(since).last_event
         self._name = event
         voters = frozenset() if state.rules.scope is None else state.rules.scope.voters
@@ -153,6 +158,8 @@ class EventSearch:
         return WaitTimeoutError("; ".join(filter(None, [str(error), *dict.fromkeys(reasons), self._dropped()])))
 
     def _dropped(self) -> str | None:
+        if self._has_mark and self._after < self._history.last_reset.last_event:
+            return "reset() has dropped events"
         return "older events have been dropped" if self._timeline.has_dropped(self._name, self._after) else None
 
     def _matches(self) -> list[dict[str, object]]:
@@ -245,7 +252,7 @@ class ImageCondition(Generic[T]):
             self._image, self._missing = repr(image), None
             try:
                 result: Any = self._condition(image)
-                if not is_true(result):
+                if not is_true(result, FaultError):
                     return
                 self._results.append(detached(result))
             except KeyError as error:

@@ -435,3 +435,14 @@ def test_a_scheduled_produce_error_affects_only_the_given_partition(c, tmp_path)
     with c.chaos(schedule=tmp_path / "one.toml", allow=["abandoned"]):
         until(lambda: produce(c.broker(1), os.urandom(8), topic="invoices") == "NOT_ENOUGH_REPLICAS")
         assert produce(c.broker(1), b"a", topic="invoices", partition=1) == produce(c.broker(1), b"b") == "NONE"
+
+
+@pytest.mark.parametrize(
+    ("rule", "code"), [('api = "Produce"', 0), ('api = "EndTxn"', 2), ('api = "EndTxn"\noptional = true', 0)]
+)
+def test_a_run_has_no_verdict_if_a_rule_of_its_fault_plan_never_fired(tmp_path, rule, code):
+    (tmp_path / "faults.toml").write_text(f"[[on]]\n{rule}\ndelay_s = 0.01\n")
+    result = chaos(tmp_path, "produce(a, b'order')", "--json", "--faults", "faults.toml", "--junit-xml", "junit.xml")
+    assert result.returncode == code, result.stderr
+    assert ("EndTxn" in (json.loads(result.stdout)["runs"][0]["no_verdict"] or "")) == bool(code)
+    assert (ET.parse(tmp_path / "junit.xml").getroot().get("errors") != "0") == bool(code)

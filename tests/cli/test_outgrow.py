@@ -153,3 +153,11 @@ def test_outgrow_waits_until_every_broker_fetches_from_the_new_leader() -> None:
         step = next_step(facts, {9}, 1)
     assert step.turn is Turn.WAIT
     assert "does not fetch from the new leader yet" in step.text
+
+
+def test_a_handover_is_not_done_because_the_leaving_id_belongs_to_no_controller(capsys) -> None:
+    with controller(node_id=1, **QUICK) as first:
+        command = ["outgrow", "--bootstrap-controller", first.address, "--controllers", "1", "--json"]
+        assert main([*command, "--leaving", "11"]) == 1
+    step = json.loads(capsys.readouterr().out)
+    assert (step["turn"], "11" in step["next"]) == ("yours", True)

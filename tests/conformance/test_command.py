@@ -95,7 +95,8 @@ def test_replaying_a_session_expiry_case_reproduces_the_recorded_responses(tmp_p
     with pykraft.testing.controller(broker_session_timeout_ms=3000) as controller:
         command_line = "controller", "--bootstrap-controller", controller.address, "--report", path
         assert conformance(*command_line, "--case", "C-TIM-01") == 0
-        assert conformance("replay", path, "--case", "C-TIM-01") == 0
+        (case,) = json.loads(Path(path).read_text())["cases"]
+    assert conformance("replay", path, "--case", "C-TIM-01") == (2 if case.get("wire_is_cut") else 0)
 
 
 def test_replaying_a_truncated_recording_removes_the_topics_and_brokers_that_it_created(
@@ -206,9 +207,16 @@ def test_the_timeout_flag_rejects_negative_infinite_and_non_numeric_values(value
 
 
 @pytest.mark.parametrize(
-    ("cases", "code"), [(["C-MIG"], 2), (["C-TIM-05", "C-MIG-53"], 2), (["C-TIM-05", "C-REG-01"], 0)]
+    ("cases", "code"),
+    [
+        (["C-MIG"], 2),
+        (["C-TIM-05", "C-MIG-53"], 2),
+        (["C-TIM-05", "C-REG-01"], 2),
+        (["C-MIG", "C-REG-01"], 2),
+        (["C-REG", "C-REG-01"], 0),
+    ],
 )
-def test_a_run_that_skips_every_case_does_not_pass(controller, capsys, cases, code):
+def test_a_run_does_not_pass_if_it_skips_all_that_one_case_option_selects(controller, capsys, cases, code):
     chosen = [word for each in cases for word in ("--case", each)]
     assert conformance("controller", "--bootstrap-controller", controller.address, "--json", *chosen) == code
     assert json.loads(capsys.readouterr().out)["summary"]["skip"]
@@ -246,7 +254,7 @@ def test_conformance_list_shows_every_flag_that_a_case_requires(capsys):
     assert cases["C-REG-01"]["options"] == []
 
 
-def test_conformance_replay_exits_0_even_if_the_recorded_traffic_is_truncated(controller, tmp_path):
+def test_conformance_replay_of_truncated_traffic_finds_no_difference_and_does_not_pass(controller, tmp_path, capsys):
     path = tmp_path / "report.json"
     command_line = "controller", "--bootstrap-controller", controller.address, "--report", str(path)
     assert conformance(*command_line, "--case", "C-TOP-08") == 0
@@ -255,7 +263,8 @@ def test_conformance_replay_exits_0_even_if_the_recorded_traffic_is_truncated(co
     assert case["wire_is_cut"]
     del case["wire"][[frame.get("api") for frame in case["wire"]].index("CreateTopics") + 1 :]
     path.write_text(json.dumps(report))
-    assert conformance("replay", str(path), "--case", "C-TOP-08") == 0
+    assert conformance("replay", str(path), "--case", "C-TOP-08") == 2
+    assert "as before" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("flag", ["--bootstrap-controller", "--bootstrap-server"])

@@ -267,3 +267,10 @@ def test_the_recording_proxy_applies_a_fault_plan(c: Controller, tmp_path: Path)
         host, _, port = proxy.ready["routes"][0]["listen"].rpartition(":")
         with BlockingConnection(host, int(port), "2", TIMEOUT_S) as connection:
             assert [heartbeat(connection) for _ in range(2)] == [REFUSED, USUAL]
+
+
+@pytest.mark.parametrize("text", ["", "format = 1\n", '# [[on]]\n# api = "Fetch"\n', "on = []\n"])
+def test_a_plan_without_a_rule_is_refused(text: str, tmp_path: Path) -> None:
+    (path := tmp_path / "faults.toml").write_text(text)
+    with pytest.raises(FaultError, match=r"faults\.toml.*no rule"):
+        load_plan(path, Rules())

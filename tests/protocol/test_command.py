@@ -35,8 +35,10 @@ def ask(
     parser = argparse.ArgumentParser()
     protocol.add_arguments(parser)
     args = parser.parse_args([action, *options])
-    assert args.func(args) == 0
-    return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+    code = args.func(args)
+    results = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+    assert code == (2 if any("error" in each for each in results) else 0)
+    return results
 
 
 def test_recorded_frames_decode_to_the_recorded_json(

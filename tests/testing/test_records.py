@@ -298,3 +298,16 @@ def test_a_consumer_keeps_consuming_after_reset_deletes_the_records(c):
             c.reset(records=True)
             c.inject("move_leader", topic="orders")
             assert c.records("orders") == []
+
+
+def test_wait_consumed_waits_for_a_first_record_in_the_topics_of_the_group(c, clients):
+    c.create_topic("order")
+    c.produce("orders", "for another topic")
+    consumer = clients.confluent_consumer({"enable.auto.commit": False})
+    consumer.subscribe(["order"])
+    until(lambda: consumer.poll(0.05) or consumer.assignment(), "the assignment", deadline_s=WAIT_S)
+    with pytest.raises(WaitTimeoutError, match=r"\['order'\] have never had a record"):
+        c.wait_consumed("billing", timeout_s=0)
+    c.produce("order", "tea")
+    consumer.commit(consumer.poll(WAIT_S), asynchronous=False)
+    c.wait_consumed("billing")

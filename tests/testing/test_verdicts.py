@@ -14,7 +14,7 @@ from pykraft.faults.errors import FaultError, UnmetRuleError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
-from pykraft.testing import ControllerError
+from pykraft.testing import ControllerError, SimulatedBrokerError, WaitTimeoutError, small_zookeeper
 
 DEADLINE_S = 60
 pytestmark = pytest.mark.integration
@@ -290,3 +290,39 @@ def test_a_condition_that_returns_a_coroutine_is_rejected(kraft_controller):
 
     with pytest.raises(FaultError, match="always true"):
         kraft_controller.wait(lambda _: never())
+
+
+def test_a_search_raises_if_a_reset_has_forgotten_what_came_after_its_mark(c, simulated_brokers):
+    mark = c.mark()
+    simulated_brokers(1)
+    c.reset()
+    with pytest.raises(ControllerError, match="reset"):
+        c.requests("BrokerRegistration", since=mark)
+    with pytest.raises(ControllerError, match="reset"):
+        c.find_events("broker_registered", since=mark)
+    for since in None, c.mark():
+        assert c.requests("BrokerRegistration", since=since) == c.find_events("broker_registered", since=since) == []
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_a_controller_that_the_test_has_ended_has_not_ended_by_itself(c, end):
+    getattr(c, end)()
+    with pytest.raises(WaitTimeoutError):
+        c.wait_end(0)
+
+
+@pytest.mark.parametrize("wait", ["wait_unfenced", "catch_up"])
+def test_a_killed_broker_is_neither_unfenced_nor_caught_up(c, simulated_brokers, wait):
+    (broker,) = simulated_brokers(1)
+    broker.kill()
+    with pytest.raises(SimulatedBrokerError):
+        getattr(broker, wait)(0.1)
+
+
+def test_a_wait_for_zookeeper_refuses_a_condition_that_is_always_true():
+    async def is_written(_):
+        return False
+
+    for condition in is_written, lambda zookeeper: (name == "new" for name in zookeeper.get_children("/")):
+        with pytest.raises(TypeError, match="always true"):
+            small_zookeeper().wait(condition, 0)

@@ -18,7 +18,10 @@ from pykraft.conformance.suite import Output
 from pykraft.conformance.terminal import Line
 from pykraft.controller.releases import Release
 
-EXIT_CODES: Final = "Exit code: 0 without a failure, 1 with one, 2 when the tests could not run or all were skipped."
+EXIT_CODES: Final = (
+    "Exit code: 0 without a failure, 1 with one, 2 when the tests could not run, or all, or all of one --case, were"
+    " skipped."
+)
 
 
 def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: float, quiet_s: float) -> None:

@@ -8,7 +8,15 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.common import CHECK_FAILED, DONE, client_security, command_config_option, in_trio, json_option
+from pykraft.cli.common import (
+    CANNOT_RUN,
+    CHECK_FAILED,
+    DONE,
+    client_security,
+    command_config_option,
+    in_trio,
+    json_option,
+)
 from pykraft.common.wording import some_lines
 from pykraft.conformance.replay import replay_case
 from pykraft.conformance.report import load
@@ -24,7 +32,7 @@ def add_replay(parser: argparse.ArgumentParser) -> None:
         " report."
     )
     parser.epilog = "example: pykraft conformance replay report.json --case C-REG-07\n"
-    parser.epilog += "Exit code: 0 when no response differs, 1 when one does, 2 when the case could not be replayed."
+    parser.epilog += "Exit code: 0 when no response differs, 1 when one does, 2 when the whole case was not replayed."
     parser.add_argument("report", type=Path, metavar="REPORT", help="a file from --report or --json; may be .gz")
     parser.add_argument("--case", required=True, metavar="CASE", help="the id of the case, such as C-REG-07")
     parser.add_argument("--to", metavar="HOST:PORT", help="the controller to send to (default: the one in the report)")
@@ -44,5 +52,7 @@ async def _replay(options: argparse.Namespace) -> int:
             outcome = "different response" if differences else "as before"
             print("\n  ".join([f"{request}: {outcome}", *some_lines(differences, DIFFERENCES_MAX)]), flush=True)
 
-    await replay_case(load(options.report), options.case, show, options.to, client_security(options))
-    return CHECK_FAILED if all_differences else DONE
+    is_whole = await replay_case(load(options.report), options.case, show, options.to, client_security(options))
+    if all_differences:
+        return CHECK_FAILED
+    return DONE if is_whole else CANNOT_RUN

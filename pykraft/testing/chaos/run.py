@@ -10,12 +10,12 @@ import tempfile
 import threading
 import warnings
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -33,6 +33,7 @@ from pykraft.chaos.service import Service
 from pykraft.chaos.verdict import verdict
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError
+from pykraft.faults.rule import Rule, unmet_rules
 from pykraft.image.model import TopicPartition
 from pykraft.testing.chaos.application import Application
 from pykraft.testing.chaos.injector import FaultInjector, InjectedFault
@@ -396,12 +397,17 @@ class ChaosDriver:
     # -- the end of a run --------------------------------------------------------------------------------------------
 
     def finish(
-        self, crash: str | None = None, exited_s: float | None = None, directory: Path | None = None
+        self,
+        crash: str | None = None,
+        exited_s: float | None = None,
+        directory: Path | None = None,
+        planned: Iterable[Rule[Any]] = (),
     ) -> ChaosReport:
         """End the chaos run and return its report. If an error has aborted the run, raise that error.
 
         `exited_s` is the time at which the application exited by itself, and `crash` describes its failure. If the
-        report has findings, the schedule is saved in `directory`, by default a temporary directory.
+        report has findings, the schedule is saved in `directory`, by default a temporary directory. `planned` has the
+        rules of a fault plan, which must have fired.
         """
         self.runner.interrupted.set()
         if self._restarter is not None:
@@ -418,6 +424,7 @@ class ChaosDriver:
             self._output.read_last()
         self.history.crash = crash
         self.history.exited_s = exited_s
+        self.history.unmet_rules = [repr(each) for each in unmet_rules(planned)]
         report = verdict(self.history)
         if report.findings:
             report = msgspec.structs.replace(report, schedule_file=self._save_schedule(directory, report.notes))

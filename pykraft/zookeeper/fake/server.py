@@ -16,7 +16,7 @@ import trio
 from msgspec import structs
 
 from pykraft.common import real_time
-from pykraft.common.polling import poll
+from pykraft.common.polling import is_true, poll
 from pykraft.common.znode_edits import check_path, exists_error, not_empty_error, znode_data
 from pykraft.zookeeper.acls import ZkAcls, default_acls
 from pykraft.zookeeper.errors import (
@@ -196,7 +196,7 @@ class FakeZooKeeper:
 
     def wait(self, condition: "Callable[[FakeZooKeeper], object]", timeout_s: float = 10.0) -> None:
         """Block until `condition(zookeeper)` is true, for example to await a dual write. Raises TimeoutError."""
-        if not poll(lambda: condition(self), timeout_s):
+        if not poll(lambda: is_true(condition(self)), timeout_s):
             raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
 
     def inject(self, fault: Fault) -> Fault:
