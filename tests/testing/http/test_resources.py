@@ -264,6 +264,7 @@ async def test_the_controller_keeps_serving_brokers_after_its_http_server_crashe
 async def test_a_full_journal_lists_the_latest_requests_but_never_claims_that_there_was_none(c, nursery, monkeypatch):
     monkeypatch.setattr("pykraft.journal.journal.BYTES_KEPT_MAX", 1)
     await nursery.start(c.broker(2).serve)
+    await c.ask("GET", "/brokers?id=2&fenced=false&wait_s=60")
     with pytest.raises(ControlRequestError, match="has dropped older BrokerRegistration requests"):
         await c.ask("GET", "/requests?api=BrokerRegistration")
     monkeypatch.undo()
