@@ -125,7 +125,8 @@ async def run_suite(
         known.write(output.known_failures, results)
     _require_tested("nothing was tested, because every selected case was skipped", results)
     if (code := exit_code(report)) == PASSED:
-        for entry, own in selection.by_entry(results).items():
+        applicable = {case.id for group in groups for case in group if case.applies_to(target.release)}
+        for entry, own in selection.by_entry([each for each in results if each.id in applicable]).items():
             _require_tested(f"nothing of --case {entry} was tested, because each such case was skipped", own)
     return code
 

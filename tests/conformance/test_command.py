@@ -287,3 +287,11 @@ def test_the_broker_suite_prints_its_own_warnings_but_not_those_of_its_controlle
     options = "--case", "B-REG-02", "--release", "3.9", "--known-failures", str(known)
     assert conformance("broker", *options, "--", *broker) == 0
     assert [each.name for each in caplog.records if each.levelno == logging.WARNING] == ["pykraft.conformance.known"]
+
+
+@pytest.mark.integration
+def test_a_case_option_that_does_not_apply_to_the_release_may_stand_beside_another():
+    with pykraft.testing.controller(release="3.4") as c:
+        words = "--bootstrap-controller", c.address, "--cluster-id", c.cluster_id, "--case", "C-DIR"
+        assert conformance("controller", *words) == 2
+        assert conformance("controller", *words, "--case", "C-REG-01") == 0
