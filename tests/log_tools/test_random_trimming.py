@@ -6,6 +6,8 @@ from random import Random
 import pytest
 
 from pykraft import open_log
+from pykraft.log_tools.diagnosis.report import diagnose
+from pykraft.log_tools.points import Window
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from tests.log_tools.cluster_with_disks import BROKERS, ClusterWithDisks
@@ -203,7 +205,7 @@ def test_a_trimmed_log_has_the_states_of_the_whole_log_and_only_true_events(tmp_
         for snapshot in draw.sample(story.snapshots, 2):
             start = draw.choice([each for each in story.segments if each <= snapshot + 1])
             trimmed = open_log(story.log.trimmed(tmp_path / f"trimmed-{draw.random()}", start, snapshot))
-            found = trimmed.diagnose(risks=True)
+            found = diagnose(trimmed.reader, Window(), None, 1).findings(with_risks=True)  # Also if it cannot tell.
             check_states(found, whole.diagnose(risks=True))
             check_events(found, whole, start)
             early_elections += sum(each <= snapshot for each in check_unclean_elections(found, trimmed, whole, start))
