@@ -21,6 +21,7 @@ from pykraft.conformance import report
 from pykraft.journal.file import read_journal
 from pykraft.lab.guard import start_time
 from pykraft.log.metadata_log import MetadataLog
+from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.recovery.survey_file import read_survey, unpack
 from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.states import ZkMigrationLeadershipState
@@ -549,6 +550,29 @@ def test_a_stored_trimmed_log_shows_the_election_and_the_changes_before_its_snap
     assert election["offset"] < pykraft.open_log(log).reader.checkpoints[0].end.offset
     changes = pykraft.open_log(log).history(config="retention.ms")
     assert [(each.kind, each.old, each.new) for each in changes] == [("first-seen", None, "2"), ("config", "2", "3")]
+
+
+@samples("edited-excerpt")
+def test_a_stored_copy_of_an_excerpt_has_all_its_records_and_is_still_an_excerpt(stored):
+    log = pykraft.open_log(stored / "excerpt.txt")
+    assert {each.offset for each in log} >= {*range(420, 435)}
+    with pytest.raises(NotALogError, match="excerpt"):
+        log.diagnose()
+
+
+@samples("written-position")
+def test_finalize_and_recover_refuse_a_directory_whose_records_are_in_doubt(stored, capsys):
+    data = stored / "rejected-write"
+    segment = max(data.rglob("*.log"))
+    (index := segment.with_name(f"{10**6:020}.index")).touch()
+    assert run("log", "recover", data, "--to", stored / "new", "--unchecked-broker", 7).code == 2
+    assert "is missing" in capsys.readouterr().err
+    index.unlink()
+    segment.rename(segment.with_name(f"{segment.stem} (1).log"))
+    before = {path: path.read_bytes() for path in data.rglob("*.log")}
+    assert run("migration", "finalize", "--data", data, "--accept", "not-compared:zookeeper").code == 2
+    assert "restore the segment's original name" in capsys.readouterr().err
+    assert {path: path.read_bytes() for path in data.rglob("*.log")} == before
 
 
 @samples("text-dump-of-kafka-4")
