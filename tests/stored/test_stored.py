@@ -570,7 +570,7 @@ def test_finalize_and_recover_refuse_a_directory_whose_records_are_in_doubt(stor
     index.unlink()
     segment.rename(segment.with_name(f"{segment.stem} (1).log"))
     before = {path: path.read_bytes() for path in data.rglob("*.log")}
-    assert run("migration", "finalize", "--data", data, "--accept", "not-compared:zookeeper").code == 2
+    assert run("migration", "finalize", "--data", data, "--force", "--accept", "not-compared:zookeeper").code == 2
     assert "restore the segment's original name" in capsys.readouterr().err
     assert {path: path.read_bytes() for path in data.rglob("*.log")} == before
 
