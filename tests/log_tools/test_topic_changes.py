@@ -3,10 +3,14 @@
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.image.model import ResourceType
+from pykraft.image.model import ResourceType, ZkMigrationState
 from pykraft.log_tools.diagnosis import topic_health
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.register_broker_record import BrokerFeature
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.log_tools.logs import Log, broker, change, config, objects, register, topic, topic_id
 
 HOUR_S, WEEK_MS = 3600, "604800000"
@@ -171,3 +175,42 @@ def test_only_the_latest_deleted_topics_are_remembered(log, found, monkeypatch):
     create(log, "ledger", [1])
     create(log, "orders", [1])
     assert found()["recreated-topic"].startswith("Topic orders")
+
+
+@pytest.mark.parametrize("is_transaction", [True, False])
+def test_the_copy_of_a_migration_neither_changes_nor_creates_a_topic(log, found, is_transaction):
+    log.add(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.PRE_MIGRATION), after_s=HOUR_S)
+    log.add(BeginTransactionRecord() if is_transaction else NoOpRecord())
+    create(log, "copied", [1, 2, 3])
+    log.add(config(ResourceType.BROKER, "", "log.retention.ms", "3600000"))
+    log.add(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION))
+    log.add(EndTransactionRecord() if is_transaction else NoOpRecord())
+    assert "shorter-retention" not in found()
+    alter(log, "copied", "retention.ms", "1", after_s=1)
+    assert found()["shorter-retention"].startswith("Topic copied")
+
+
+def test_a_first_default_retention_is_routine_while_all_topics_are_new(log, found):
+    log.add(config(ResourceType.BROKER, "", "log.retention.ms", "3600000"))
+    assert found() == {}
+    log.add(config(ResourceType.BROKER, "", "log.retention.ms", "3600"))
+    assert [*found()] == ["shorter-retention"]
+
+
+def test_a_trimmed_log_does_not_take_an_unknown_policy_for_compaction(log, capsys, tmp_path_factory):
+    log.roll()
+    for key, value in ("retention.ms", WEEK_MS), ("retention.ms", "1000"), ("cleanup.policy", "delete"):
+        alter(log, "orders", key, value)
+    log.snapshot()
+    log.idle(1)
+    (finding,) = objects(capsys, "diagnose", log.trimmed(tmp_path_factory.mktemp("trimmed") / "log"), "--risks")
+    assert finding["text"].endswith("to 1000 (1 s).")
+
+
+def test_a_topic_with_two_shorter_retentions_is_counted_once(log, capsys):
+    for name in "ledger", "orders":
+        alter(log, name, "retention.ms", "1000")
+    for value in "1000000", "1000":
+        alter(log, "orders", "retention.bytes", value)
+    assert main(["log", "diagnose", str(log.path)]) == 0
+    assert "2 topics got a much shorter retention" in capsys.readouterr().out

@@ -195,7 +195,7 @@ class Problem(NamedTuple):
         when = first.since.text(now_ms, with_ms=True)
         if len(self.subjects) == 1:
             return self._sentence(first.name, when)
-        name = counted(len(self.subjects), first.noun)
+        name = counted(len({each[1:] for each in self.subjects}), first.noun)
         if first.topic is None:
             name = f"{first.noun.capitalize()}s {listed(sorted(getattr(each, first.noun) for each in self.subjects))}"
         return self._sentence(name, when, is_plural=True)

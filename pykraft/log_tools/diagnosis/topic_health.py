@@ -10,7 +10,7 @@ from pykraft.controller.configs.topic_values import topic_integer
 from pykraft.image.delta import TopicDelta
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource, PartitionRegistration, ResourceType, TopicImage
+from pykraft.image.model import ConfigResource, PartitionRegistration, ResourceType, TopicImage, ZkMigrationState
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log_tools.diagnosis.problems import Mark
 from pykraft.log_tools.formatting import DAY_MS
@@ -107,6 +107,8 @@ class TopicTracker:
         """Track a change of topics or configs."""
         mark, image, delta = Mark(step.offset, step.time_ms), step.image, step.delta
         self._last_offset = step.offset
+        if ZkMigrationState.PRE_MIGRATION in (delta.zk_migration_state, image.zk_migration_state):
+            return  # A migration copies topics and configs that the cluster has had all along.
         for topic_id, change in delta.topics.items():
             if change.removed is not None:
                 self._remove(change.removed, delta.configs, image)
@@ -167,11 +169,13 @@ class TopicTracker:
         self, name: str | None, own: Mapping[str, str], cluster: Mapping[str, str], image: MetadataImage, mark: Mark
     ) -> None:
         """Track the configs of a topic, or of the cluster. `own` and `cluster` are those before the change."""
-        is_set_up = name in self._created_ms and mark.time_ms - self._created_ms[name] <= SET_UP_MS
+        names, first_ms = image.topics_by_name if name is None else [name], mark.time_ms - SET_UP_MS
+        is_set_up = all(self._created_ms.get(each, -math.inf) >= first_ms for each in names)
         for key in _DEFAULTS:
             old, new = _value(key, own, cluster), value_of(key, name, image)
-            if old != new and _loses_messages(key, old.text, new.text) and not (is_set_up and key not in own):
-                deletes = name is None or "delete" in _policies(value_of(CLEANUP_POLICY, name, image).text)
+            is_first = old.is_assumed if name is None else key not in own
+            if old != new and _loses_messages(key, old.text, new.text) and not (is_set_up and is_first):
+                deletes = name is None or _policies(value_of(CLEANUP_POLICY, name, image).text) != {"compact"}
                 self.config_changes[name, key] = ConfigChange(mark, old, new, deletes)
         if is_set_up and name is not None and (found := self.recreations.pop(name, None)):
             if found.mark.time_ms == self._created_ms[name]:
