@@ -26,7 +26,11 @@ LOG = STORED / "data-directory/1/data"
 ADDRESS = "127.0.0.1:1"
 FEW = ("huge",)
 PLAN = (STORED / "migration-plan/1/plan.toml").read_text()
-FILES = {"plan.toml": PLAN, "journal": (STORED / "journal/1/controller.journal").read_text(), "image.json": "{}"}
+FILES = {
+    "plan.toml": PLAN,
+    "journal": (STORED / "journal/1/controller.journal").read_text(),
+    "image.json": '{"topics": []}',
+}
 DATA = {
     f"BAD/{path.relative_to(LOG)}": path.read_bytes().decode("latin-1") for path in LOG.rglob("*") if path.is_file()
 }
