@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from pykraft.server.node_thread import NodeThread, keep_sockets_from_children
+from pykraft.common.node_thread import NodeThread, keep_sockets_from_children
 from pykraft.server.running_clock import RunningClock, Stalls
 
 T = TypeVar("T")

@@ -3,8 +3,8 @@
 - Files: `user_files` and `documents` read what users save, `written_files` writes output, and `formats` has the
   versions of pykraft's own formats.
 - Text for people: `wording`, `spelling`, `terminal`, `progress` and `junit`.
-- The network: `address` and `ports`.
-- The process: `host`, `descriptors`, `forks`, `collector`, `real_time`, `blocking` and `polling`.
+- The network: `address`, `ports` and `accept`.
+- The process: `host`, `descriptors`, `forks`, `collector`, `real_time`, `node_thread`, `blocking` and `polling`.
 - Kafka's and ZooKeeper's names: `topic_names`, `partitions` and `znode_edits`.
 - Java's rules for texts and numbers, which Kafka inherits: `java`.
 """

@@ -19,11 +19,11 @@ import h11
 import msgspec
 import trio
 
+from pykraft.common.accept import serve_connections
 from pykraft.common.address import is_loopback
 from pykraft.common.descriptors import DESCRIPTORS_RESERVED
 from pykraft.common.documents import DocumentError, decode_json
 from pykraft.errors import PykraftError
-from pykraft.server.network.accept import serve_connections
 
 log = logging.getLogger(__name__)
 

@@ -11,12 +11,12 @@ import trio
 
 from pykraft.common import real_time
 from pykraft.common.host import require_host
+from pykraft.common.node_thread import NodeThread
 from pykraft.controller.errors import ApiError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.server.node import Node
-from pykraft.server.node_thread import NodeThread
 from pykraft.testing import admin
 from pykraft.testing.controller_thread import ControllerThread
 from pykraft.testing.errors import ControllerEndedError, ControllerError, RejectedError

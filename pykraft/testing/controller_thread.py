@@ -13,6 +13,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.common.host import host_error
+from pykraft.common.node_thread import NodeThread, keep_sockets_from_children
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import root_causes
 from pykraft.faults.interceptors import ends_by_rule
@@ -22,7 +23,6 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.files import is_synced
 from pykraft.server.gated_node import NodeRunner
 from pykraft.server.node import Node
-from pykraft.server.node_thread import NodeThread, keep_sockets_from_children
 from pykraft.server.running_clock import RunningClock, Stalls
 from pykraft.server.settings import NodeSettings
 from pykraft.testing import avoided_problems

@@ -3,7 +3,7 @@
 import pytest
 
 from pykraft.broker.background import BackgroundLoop
-from pykraft.server.node_thread import NodeThread
+from pykraft.common.node_thread import NodeThread
 from tests.support.waiting import until
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from pykraft.lab.cluster import Lab, Node
 
-from .harness import FakeHarness, Harness, RealHarness
+from .harness import FakeHarness, Harness, ListeningFake, RealHarness
 
 _chroots = itertools.count()
 
@@ -27,10 +27,24 @@ def real_harness(zookeeper_node: Node) -> RealHarness:
     return RealHarness(zookeeper_node, f"/test-{next(_chroots)}/tree")
 
 
-@pytest.fixture(params=["fake", pytest.param("real", marks=pytest.mark.kafka)])
-def harness(request: pytest.FixtureRequest) -> Harness:
-    """Run the test once on the fake ZooKeeper and once on a real one."""
-    if request.param == "fake":
-        return FakeHarness()
-    real: RealHarness = request.getfixturevalue("real_harness")
-    return real
+@pytest.fixture
+def listening() -> Iterator[ListeningFake]:
+    """An in-memory ZooKeeper, whose port is closed after the test."""
+    yield (server := ListeningFake())
+    server.stop_listening()
+
+
+@pytest.fixture(
+    params=[
+        "fake",
+        pytest.param("listener", marks=pytest.mark.integration),
+        pytest.param("real", marks=pytest.mark.kafka),
+    ]
+)
+def harness(request: pytest.FixtureRequest) -> Iterator[Harness]:
+    """Run the test on the fake ZooKeeper, in this process and through its address, and on a real one."""
+    if request.param == "listener":
+        yield RealHarness(server := ListeningFake(), "/test/tree")
+        server.stop_listening()
+    else:
+        yield FakeHarness() if request.param == "fake" else request.getfixturevalue("real_harness")

@@ -82,7 +82,7 @@ class FakeHarness:
 class RealHarness:
     name = "real"
 
-    def __init__(self, node: Node, chroot: str) -> None:
+    def __init__(self, node: "Node | ListeningFake", chroot: str) -> None:
         self._node = node
         self._chroot = chroot
 
@@ -121,6 +121,14 @@ class RealHarness:
 
     async def start(self) -> None:
         await trio.to_thread.run_sync(self._node.start)
+
+
+class ListeningFake(FakeZooKeeper):
+    """The in-memory ZooKeeper in the place of a real server, for a `RealHarness` whose client uses its address."""
+
+    @property
+    def port(self) -> int:
+        return int(self.address.rpartition(":")[2])
 
 
 async def create_sequential(port: ZooKeeperPort, prefix: str, data: bytes | None) -> str:

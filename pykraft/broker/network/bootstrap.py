@@ -8,8 +8,8 @@ from itertools import count
 import trio
 
 from pykraft.broker.network.listener import BrokerListener
+from pykraft.common.accept import serve_connections
 from pykraft.common.ports import open_listeners
-from pykraft.server.network.accept import serve_connections
 
 
 class BootstrapAddress:

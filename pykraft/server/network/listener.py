@@ -22,13 +22,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import trio
 
+from pykraft.common.accept import serve_connections
 from pykraft.common.address import HostPort
 from pykraft.common.ports import open_listeners
 from pykraft.gate import KilledError, NoResponseError, OneWayRequestError
 from pykraft.image.model import Endpoint
 from pykraft.protocol.api import ApiKey
 from pykraft.security.settings import ANONYMOUS, HandshakeError
-from pykraft.server.network.accept import serve_connections
 from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, HANDSHAKES_AT_ONCE, Arrivals
 from pykraft.server.network.connection import Connection
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError

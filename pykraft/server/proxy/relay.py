@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import trio
 from msgspec.structs import replace
 
+from pykraft.common.accept import serve_connections
 from pykraft.gate import Gate, NoResponseError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, ProtocolError
@@ -24,7 +25,6 @@ from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.security.client import ClientSecurity
 from pykraft.server.dispatch import error_response
-from pykraft.server.network.accept import serve_connections
 from pykraft.server.network.connection import BadRequestError
 from pykraft.server.network.listener import bind
 from pykraft.server.proxy.controller_addresses import Address, ControllerAddresses

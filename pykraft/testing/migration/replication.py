@@ -27,7 +27,7 @@ from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.simulated_leaders import CHECK_INTERVAL_S, SimulatedLeader, replicas_in_image
 from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
-from pykraft.testing.migration.zookeeper_controller import UNCLEAN, ZooKeeperController
+from pykraft.testing.migration.zookeeper_controller import ZooKeeperController
 from pykraft.zookeeper.fake.tree import Tree
 
 CATCH_UP_S_MAX: Final = 2.0
@@ -96,7 +96,7 @@ class ByRequests:
 
     def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
         brokers = {each: self._replicas[each] for each in registered}
-        ZooKeeperController(tree, brokers, is_unclean=config.boolean(UNCLEAN)).update_partitions()
+        ZooKeeperController(tree, brokers, config).update_topics()
 
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
         def behind() -> int:

@@ -12,7 +12,6 @@ from typing import Any, Final
 from pykraft.broker.broker import SimulatedBroker, join, running, server_of
 from pykraft.common.address import HostPort
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration_tools.orchestrator.leaderships import ELECTION_ZNODE
 from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses, mode_of
 from pykraft.migration_tools.setting_readers import AUTHORIZER
 from pykraft.testing.errors import ControllerError
@@ -22,6 +21,7 @@ from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acl_znodes import ResourceType
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.fake.tree import Event
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData, failed_index
 
 RACK: Final = "broker.rack"
@@ -33,35 +33,40 @@ SHUTDOWN_TIMEOUT_S: Final = 120.0
 class SimulatedBrokers:
     """A `NodeGroup` of simulated brokers, which start out running in ZooKeeper mode. Call `close` at the end.
 
-    `paths` has their server.properties files. In ZooKeeper mode, a broker is represented only by its znodes. In the
+    `files` has their server.properties files. In ZooKeeper mode, a broker is represented only by its znodes. In the
     other modes it also runs as a `SimulatedBroker` with `options[id]`. `leader` returns the active controller, if there
     is one.
     """
 
     def __init__(
         self,
-        paths: Mapping[int, Path],
+        files: Mapping[int, Path],
         zookeeper: FakeZooKeeper,
         leader: Leader,
         options: Mapping[int, Mapping[str, Any]],
         replication: Replication,
     ) -> None:
-        self._paths, self._zookeeper, self._leader, self._options = dict(paths), zookeeper, leader, dict(options)
+        self._paths, self._zookeeper, self._leader, self._options = dict(files), zookeeper, leader, dict(options)
         self._replication = replication
         self._brokers: dict[int, SimulatedBroker] = {}
         self._first: SimulatedBroker | None = None
         """The first started broker, whose thread all others share. A hundred threads would compete for the GIL."""
         self._stopped: set[int] = set()
         self._controlled: object = None
+        self._has_news = False
+        """Whether a tool may have written something for ZooKeeper's controller since that last looked."""
+        self._sessions: dict[int, int] = {}
         self._stack = ExitStack()
-        for node_id, path in paths.items():
+        for node_id, path in files.items():
             replication.begin(node_id, None, read_config(path), options[node_id].get("release"))
             self._register(node_id)
+        if (holder := self._holder()) is not None and holder in self._sessions:
+            self._create_ephemeral(holder, paths.CONTROLLER, self._content(paths.CONTROLLER))
+        zookeeper.tree.on_commit.append(self._notice)
+        self._stack.callback(zookeeper.tree.on_commit.remove, self._notice)
         self._control()
         closed = threading.Event()
-        watcher = threading.Thread(
-            target=self._watch_elections, args=[closed], name="zookeeper-controller", daemon=True
-        )
+        watcher = threading.Thread(target=self._watch, args=[closed], name="zookeeper-controller", daemon=True)
         watcher.start()
         self._stack.callback(watcher.join)
         self._stack.callback(closed.set)
@@ -134,10 +139,12 @@ class SimulatedBrokers:
         self._stopped.add(node_id)
         if (broker := self._brokers.get(node_id)) is not None and broker.running:
             broker.kill()
-        if self._has(paths.broker_id(node_id)):
-            self._write([Delete(paths.broker_id(node_id), ANY_VERSION)])
-        if self._holder() == node_id:
-            self._write([Delete(paths.CONTROLLER, ANY_VERSION)])
+        with self._zookeeper.lock:
+            self._zookeeper.tree.delete_ephemerals(self._sessions.get(node_id, 0))
+            if self._has(paths.broker_id(node_id)):
+                self._write([Delete(paths.broker_id(node_id), ANY_VERSION)])
+            if self._holder() == node_id:
+                self._write([Delete(paths.CONTROLLER, ANY_VERSION)])
         self._control()
 
     def runs(self, node_id: int) -> bool:
@@ -181,43 +188,62 @@ class SimulatedBrokers:
     def _register(self, node_id: int) -> None:
         """Write a broker's znode in /brokers/ids. The ports of its listeners are bound, but refuse connections."""
         config = read_config(self._paths[node_id])
+        plain = next(iter(config.listeners.values()))
         registration = znodes.BrokerRegistration(
             version=5,
+            host=plain.host,
+            port=plain.port,
+            timestamp_ms=self._zookeeper.now_ms(),
             endpoints=[f"{name}://{address}" for name, address in config.listeners.items()],
             rack=config.get(RACK) or None,
             listener_security_protocol_map=dict.fromkeys(config.listeners, "PLAINTEXT"),
         )
-        path, content = paths.broker_id(node_id), znodes.encode_broker_registration(registration)
-        self._write([SetData(path, content, ANY_VERSION) if self._has(path) else Create(path, content, acls=WORLD_ALL)])
-        if config.is_set(AUTHORIZER):
-            self._write([Create(each, acls=WORLD_ALL) for each in _acl_paths() if not self._has(each)])
+        wanted = [*paths.PERSISTENT_PATHS, *(_acl_paths() if config.is_set(AUTHORIZER) else ())]
+        with self._zookeeper.lock:
+            for path in sorted({each for leaf in wanted for each in (*paths.ancestors(leaf), leaf)}):
+                if not self._has(path):
+                    self._write([Create(path, acls=WORLD_ALL)])
+            self._sessions[node_id] = self._zookeeper.new_session_id()
+            self._create_ephemeral(node_id, paths.broker_id(node_id), znodes.encode_broker_registration(registration))
+
+    def _create_ephemeral(self, node_id: int, path: str, data: bytes | None, *more: Op) -> None:
+        """Create a znode in a broker's session. It replaces the znode that the cluster's first znodes may include."""
+        with self._zookeeper.lock:
+            old = [Delete(path, ANY_VERSION)] if self._has(path) else []
+            new = Create(path, data, ephemeral=True, acls=WORLD_ALL)
+            self._zookeeper.tree.multi([*old, new, *more], self._sessions[node_id], ())
 
     def _control(self) -> None:
-        """Elect a ZooKeeper-mode controller if there is none, and update the partitions if anything has changed."""
-        with self._zookeeper.lock, suppress(znodes.ZnodeError):  # A test may have damaged /controller_epoch.
-            registered = [node_id for node_id in self._paths if self._has(paths.broker_id(node_id))]
-            if registered and not self._has(paths.CONTROLLER):
-                self._elect(registered[0])
-            holder, seen = self._holder(), (registered, self._content(paths.CONTROLLER_EPOCH))
-            if holder is not None and holder in registered and (seen != self._controlled or self._has(ELECTION_ZNODE)):
-                self._controlled = seen
-                self._replication.control(self._zookeeper.tree, registered, read_config(self._paths[holder]))
+        """Elect a ZooKeeper-mode controller if there is none, and let it work if anything has changed."""
+        with self._zookeeper.lock:
+            with suppress(znodes.ZnodeError, KeyError):  # A tool may have damaged or deleted one of Kafka's znodes.
+                registered = [each for each in self._sessions if self._has(paths.broker_id(each))]
+                if registered and not self._has(paths.CONTROLLER):
+                    self._elect(min(registered, key=[*self._paths].index))
+                holder, seen = self._holder(), (registered, self._content(paths.CONTROLLER_EPOCH))
+                if holder is not None and holder in registered and (seen != self._controlled or self._has_news):
+                    self._controlled = seen
+                    self._replication.control(self._zookeeper.tree, registered, read_config(self._paths[holder]))
+            self._has_news = False
 
-    def _watch_elections(self, closed: threading.Event) -> None:
+    def _notice(self, events: Sequence[Event]) -> None:
+        self._has_news = self._has_news or any(
+            each.path.startswith(("/admin/", paths.CONTROLLER)) or paths.parent(each.path) == paths.BROKER_TOPICS
+            for each in events
+        )
+
+    def _watch(self, closed: threading.Event) -> None:
         while not closed.wait(WATCH_INTERVAL_S):
-            if self._has(ELECTION_ZNODE) or not self._has(paths.CONTROLLER):
+            if self._has_news or not self._has(paths.CONTROLLER):
                 self._control()
 
     def _elect(self, node_id: int) -> None:
         if not self._has(paths.CONTROLLER_EPOCH):
             self._zookeeper.tree.multi([Create(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(0))], 0, ())
         epoch = znodes.decode_controller_epoch(self._content(paths.CONTROLLER_EPOCH)) + 1
-        holder = znodes.Controller(broker_id=node_id, kraft_controller_epoch=-1)
-        ops: list[Op] = [
-            SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), ANY_VERSION),
-            Create(paths.CONTROLLER, znodes.encode_controller(holder), acls=WORLD_ALL),
-        ]
-        self._zookeeper.tree.multi(ops, 0, ())
+        holder = znodes.Controller(broker_id=node_id, timestamp_ms=self._zookeeper.now_ms(), kraft_controller_epoch=-1)
+        raised = SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), ANY_VERSION)
+        self._create_ephemeral(node_id, paths.CONTROLLER, znodes.encode_controller(holder), raised)
 
     def _holder(self) -> int | None:
         data = self._content(paths.CONTROLLER)
@@ -242,9 +268,8 @@ def _is_unfenced(node_id: int, image: MetadataImage) -> bool:
 
 
 def _acl_paths() -> list[str]:
-    """Return the znodes that a broker's authorizer creates at its start, parents first."""
+    """Return the znodes that a broker's authorizer creates at its start."""
     stores = [
         paths.acl_resource_type(pattern, kind.znode_name) for pattern in paths.PatternType for kind in ResourceType
     ]
-    parents = {parent for each in stores for parent in paths.ancestors(each)}
-    return sorted({*parents, *stores, paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED})
+    return [*stores, paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED]

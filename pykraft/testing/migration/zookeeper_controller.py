@@ -1,51 +1,60 @@
 """Simulates how a ZooKeeper-mode controller and the partition leaders update partition state.
 
 This applies before a migration copies the metadata, and after a rollback. Leaders are elected, ISRs follow the
-registered brokers, and reassignments complete. No topic is created or deleted. Source: KafkaController.scala,
-PartitionStateMachine.scala and ReplicaStateMachine.scala (Kafka 3.9).
+registered brokers, and the controller obeys what tools write: new topics and partitions, and the `admin_znodes`.
+Source: KafkaController, TopicDeletionManager, PartitionStateMachine and ReplicaStateMachine (Kafka 3.9).
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
+from random import Random
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.values import is_enabled
 from pykraft.image.model import NO_LEADER
-from pykraft.migration.propagator import LEADER_AND_ISR_VERSION
-from pykraft.migration_tools.orchestrator.leaderships import ELECTION_ZNODE
+from pykraft.migration.propagator import LEADER_AND_ISR_VERSION, STOP_REPLICA_VERSION
 from pykraft.protocol.messages import leader_and_isr_request as api
-from pykraft.protocol.uuids import uuid_from_text
+from pykraft.protocol.messages import stop_replica_request as stop
+from pykraft.protocol.uuids import Uuid, random_uuid, uuid_from_text, uuid_to_text
+from pykraft.testing.migration.admin_znodes import AdminZnodes, delete_recursively
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.tree import Tree
-from pykraft.zookeeper.port import ANY_VERSION, Delete, SetData
+from pykraft.zookeeper.port import ANY_VERSION, Create, SetData
 from pykraft.zookeeper.znodes import PartitionState, TopicAssignment
 
 UNCLEAN: Final = "unclean.leader.election.enable"
+DELETE_TOPIC_ENABLE: Final = "delete.topic.enable"
+EPOCH_DURING_DELETE: Final = -2
 
 
 class ZooKeeperController:
-    """Updates the partitions in `tree` once, as a ZooKeeper-mode controller would. The caller holds the tree's lock.
+    """Updates the topics in `tree` once, as a ZooKeeper-mode controller would. The caller holds the tree's lock.
 
-    `brokers` are the registered brokers by id. `is_unclean` is the controller's static unclean.leader.election.enable.
+    `brokers` are the registered brokers by id, and `config` is the controller's server.properties.
     """
 
-    def __init__(self, tree: Tree, brokers: Mapping[int, SimulatedReplicas], *, is_unclean: bool) -> None:
+    def __init__(self, tree: Tree, brokers: Mapping[int, SimulatedReplicas], config: KafkaConfig) -> None:
         self._tree, self._brokers = tree, brokers
         self._epoch = znodes.decode_controller_epoch(tree.nodes[paths.CONTROLLER_EPOCH].data)
-        self._is_unclean = self._unclean_at(paths.broker_config(None), default=is_unclean)
+        self._is_unclean = self._unclean_at(paths.broker_config(None), default=config.boolean(UNCLEAN))
+        self._wanted = AdminZnodes(tree, may_delete=is_enabled(config.get(DELETE_TOPIC_ENABLE, "true")))
 
-    def update_partitions(self) -> None:
-        """Bring every partition up to date, and send the brokers their LeaderAndIsr."""
-        preferred, topics = self._take_elections(), []
-        for name in self._tree.nodes[paths.BROKER_TOPICS].children:
+    def update_topics(self) -> None:
+        """Bring every topic up to date, and send the brokers their LeaderAndIsr."""
+        topics = []
+        for name in [*self._tree.nodes[paths.BROKER_TOPICS].children]:
             with suppress(znodes.ZnodeError, KeyError, ValueError):  # The migration reports a damaged topic.
-                topics.append(self._update_topic(name, preferred))
+                topic = znodes.decode_topic_assignment(name, self._tree.nodes[paths.topic(name)].data)
+                topic_state = self._update_topic(name, topic)
+                if name not in self._wanted.deletions or not self._delete(name, topic):
+                    topics.append(topic_state)
+        self._wanted.write_open_reassignments()
         for broker_id, replicas in self._brokers.items():
             hosted = [
                 replace(topic, partition_states=[each for each in topic.partition_states if broker_id in each.replicas])
@@ -54,45 +63,103 @@ class ZooKeeperController:
             request = api.LeaderAndIsrRequestData(controller_epoch=self._epoch, broker_epoch=-1, topic_states=hosted)
             replicas.apply(request, LEADER_AND_ISR_VERSION)
 
-    def _take_elections(self) -> set[tuple[str, int]]:
-        if (node := self._tree.nodes.get(ELECTION_ZNODE)) is None:
-            return set()
-        self._tree.multi([Delete(ELECTION_ZNODE, ANY_VERSION)], 0, ())
-        return {(each["topic"], each["partition"]) for each in msgspec.json.decode(node.data or b"")["partitions"]}
-
-    def _update_topic(self, name: str, preferred: Collection[tuple[str, int]]) -> api.LeaderAndIsrTopicState:
-        topic = znodes.decode_topic_assignment(name, self._tree.nodes[paths.topic(name)].data)
+    def _update_topic(self, name: str, topic: TopicAssignment) -> api.LeaderAndIsrTopicState:
+        if topic.topic_id is None:
+            topic = replace(topic, version=3, topic_id=uuid_to_text(random_uuid(Random())))
+            self._write(paths.topic(name), znodes.encode_topic_assignment(topic))
         topic_state = api.LeaderAndIsrTopicState(topic_name=name, topic_id=uuid_from_text(topic.topic_id or ""))
         is_unclean = self._unclean_at(paths.topic_config(name), default=self._is_unclean)
-        for number, replicas in topic.partitions.items():
-            node = self._tree.nodes[path := paths.topic_partition_state(name, number)]
-            state = znodes.decode_partition_state(name, number, node.data)
-            if state.controller_epoch > self._epoch:  # Kafka logs "Aborted leader election".
-                continue
-            live = [each for each in replicas if each in self._brokers]
-            able = [
-                each for each in live if self._brokers[each].logs.get((name, number)) in (None, topic_state.topic_id)
-            ]
-            steps = [state, *_steps(state, live, able, is_unclean=is_unclean, prefers=(name, number) in preferred)]
-            if target := _reached_target(topic, number, steps[-1]):
-                steps += _steps(steps[-1], target, target, is_unclean=False, prefers=False)
-                topic.partitions[number] = target
-                topic.adding_replicas.pop(number, None)
-                topic.removing_replicas.pop(number, None)
-                self._write(paths.topic(name), znodes.encode_topic_assignment(topic))
-            for state in steps[1:]:
-                self._write(path, znodes.encode_partition_state(replace(state, controller_epoch=self._epoch)))
-            topic_state.partition_states.append(
-                api.LeaderAndIsrPartitionState(
-                    partition_index=number,
-                    leader=state.leader,
-                    leader_epoch=state.leader_epoch,
-                    isr=state.isr,
-                    partition_epoch=node.version,
-                    replicas=topic.partitions[number],
-                )
-            )
+        for number in topic.partitions:
+            with suppress(znodes.ZnodeError):  # A damaged state affects only its own partition.
+                if state := self._update_partition(name, topic, number, topic_state.topic_id, is_unclean=is_unclean):
+                    topic_state.partition_states.append(state)
         return topic_state
+
+    def _update_partition(
+        self, name: str, topic: TopicAssignment, number: int, topic_id: Uuid, *, is_unclean: bool
+    ) -> api.LeaderAndIsrPartitionState | None:
+        key, path = (name, number), paths.topic_partition_state(name, number)
+        if path not in self._tree.nodes and not self._create_state(path, topic.partitions[number]):
+            return None
+        node = self._tree.nodes[path]
+        state = znodes.decode_partition_state(name, number, node.data)
+        if state.controller_epoch > self._epoch:  # Kafka logs "Aborted leader election".
+            return None
+        steps, wanted = [state], self._wanted.reassignments.get(key)
+        may_move = name not in self._wanted.deletions or _is_moving(topic, number)
+        if wanted and may_move and self._reassign(name, topic, number, wanted):
+            steps.append(replace(state, leader_epoch=state.leader_epoch + 1))
+        live = [each for each in topic.partitions[number] if each in self._brokers]
+        able = [each for each in live if self._brokers[each].logs.get(key) in (None, topic_id)]
+        steps += _steps(steps[-1], live, able, is_unclean=is_unclean, prefers=key in self._wanted.elections)
+        if target := _reached_target(topic, number, steps[-1]):
+            steps += _steps(steps[-1], target, target, is_unclean=False, prefers=False)
+            self._assign(name, topic, number, target, [], [])
+        elif wanted and _is_moving(topic, number):
+            self._wanted.open_reassignments[key] = wanted
+        for state in steps[1:]:
+            self._write(path, znodes.encode_partition_state(replace(state, controller_epoch=self._epoch)))
+        return api.LeaderAndIsrPartitionState(
+            partition_index=number,
+            leader=state.leader,
+            leader_epoch=state.leader_epoch,
+            isr=state.isr,
+            partition_epoch=node.version,
+            replicas=topic.partitions[number],
+        )
+
+    def _create_state(self, path: str, replicas: list[int]) -> bool:
+        """Give a new partition its first leader, and return whether it has a running replica for that."""
+        if live := [each for each in replicas if each in self._brokers]:
+            state = znodes.encode_partition_state(PartitionState(live[0], 0, self._epoch, live))
+            parents = [Create(each) for each in paths.ancestors(path) if each not in self._tree.nodes]
+            self._tree.multi([*parents, Create(path, state)], 0, ())
+        return bool(live)
+
+    def _reassign(self, name: str, topic: TopicAssignment, number: int, target: list[int]) -> bool:
+        """Begin to move a partition to `target`, and return whether that has changed its assignment."""
+        origin = [each for each in topic.partitions[number] if each not in topic.adding_replicas.get(number, [])]
+        removing = [each for each in origin if each not in target]
+        adding = [each for each in target if each not in origin]
+        is_new = (topic.partitions[number], topic.removing_replicas.get(number, [])) != (target + removing, removing)
+        if is_new:
+            self._assign(name, topic, number, target + removing, adding, removing)
+        return is_new
+
+    def _assign(
+        self,
+        name: str,
+        topic: TopicAssignment,
+        number: int,
+        replicas: list[int],
+        adding: list[int],
+        removing: list[int],
+    ) -> None:
+        self._stop_replicas(name, number, {*topic.partitions[number]} - {*replicas})
+        topic.partitions[number], topic.adding_replicas[number], topic.removing_replicas[number] = (
+            replicas,
+            adding,
+            removing,
+        )
+        self._write(paths.topic(name), znodes.encode_topic_assignment(topic))
+
+    def _delete(self, name: str, topic: TopicAssignment) -> bool:
+        """Delete a topic and return true, unless it has a replica on a stopped broker or is being reassigned."""
+        if any(
+            _is_moving(topic, number) or {*each} - self._brokers.keys() for number, each in topic.partitions.items()
+        ):
+            return False
+        for number, replicas in topic.partitions.items():
+            self._stop_replicas(name, number, replicas)
+        for path in paths.topic(name), paths.topic_config(name), paths.delete_topic(name):
+            delete_recursively(self._tree, path)
+        return True
+
+    def _stop_replicas(self, name: str, number: int, broker_ids: Collection[int]) -> None:
+        deleted = stop.StopReplicaTopicState(name, [stop.StopReplicaPartitionState(number, EPOCH_DURING_DELETE, True)])
+        request = stop.StopReplicaRequestData(controller_epoch=self._epoch, broker_epoch=-1, topic_states=[deleted])
+        for broker_id in self._brokers.keys() & broker_ids:
+            self._brokers[broker_id].apply(request, STOP_REPLICA_VERSION)
 
     def _unclean_at(self, path: str, *, default: bool) -> bool:
         with suppress(znodes.ZnodeError, KeyError):
@@ -101,6 +168,10 @@ class ZooKeeperController:
 
     def _write(self, path: str, data: bytes) -> None:
         self._tree.multi([SetData(path, data, ANY_VERSION)], 0, ())
+
+
+def _is_moving(topic: TopicAssignment, number: int) -> bool:
+    return bool(topic.adding_replicas.get(number) or topic.removing_replicas.get(number))
 
 
 def _steps(
@@ -126,8 +197,7 @@ def _reached_target(topic: TopicAssignment, number: int, state: PartitionState) 
 
     It can complete when the partition has a leader and all target replicas are in the ISR.
     """
-    removing = topic.removing_replicas.get(number, [])
-    if not removing and not topic.adding_replicas.get(number):
+    if not _is_moving(topic, number):
         return []
-    target = [each for each in topic.partitions[number] if each not in removing]
+    target = [each for each in topic.partitions[number] if each not in topic.removing_replicas.get(number, [])]
     return target if state.leader != NO_LEADER and set(target) <= set(state.isr) else []

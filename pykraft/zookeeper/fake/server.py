@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import trio
 from msgspec import structs
@@ -48,6 +48,9 @@ from pykraft.zookeeper.port import (
     largest_path,
     request_bytes,
 )
+
+if TYPE_CHECKING:
+    from pykraft.zookeeper.fake.listener import Listener
 
 _T = TypeVar("_T")
 
@@ -111,16 +114,39 @@ class FakeZooKeeper:
     faults: list[Fault] = field(default_factory=list)
     tree: Tree = field(init=False)
     running: bool = field(default=True, init=False)
-    lock: threading.Lock = field(default_factory=threading.Lock, init=False, repr=False)
-    """Held while a request, or a method such as `get` or `create`, uses the tree.
-
-    Ending a session does not take it, because a test may call `start` or `stop` while it holds the lock.
-    """
+    lock: "threading.RLock" = field(default_factory=threading.RLock, init=False, repr=False)
+    """Held while a request, the end of a session, or a method such as `get` or `create` uses the tree."""
+    _listener: "Listener | None" = field(default=None, init=False, repr=False)
+    _may_listen: bool = field(default=True, init=False, repr=False)
     _ports: "list[FakeZooKeeperPort]" = field(default_factory=list, init=False)
     _last_session_id: int = field(default=0x1000, init=False)
 
     def __post_init__(self) -> None:
         self.tree = Tree(self.now_ms)
+
+    @property
+    def address(self) -> str:
+        """The connect string for any ZooKeeper client. Its first use opens a port on loopback."""
+        from pykraft.zookeeper.fake.listener import Listener
+
+        with self.lock:
+            if not self._may_listen:
+                raise NotConnectedError("this ZooKeeper has no address any more, since its cluster has ended")
+            self._listener = self._listener or Listener(self.tree, self.lock, self.new_session_id, lambda: self.running)
+            return self._listener.address
+
+    def stop_listening(self) -> None:
+        """Close the port of `address` for good, and end the sessions of its clients."""
+        with self.lock:
+            listener, self._listener, self._may_listen = self._listener, None, False
+        if listener is not None:
+            listener.close()
+
+    def new_session_id(self) -> int:
+        """Return an id that no session has had."""
+        with self.lock:
+            self._last_session_id += 1
+            return self._last_session_id
 
     def connect(
         self,
@@ -175,7 +201,7 @@ class FakeZooKeeper:
         if children would remain, and ZooKeeperError."""
         check_path(path)
         with self.lock:
-            below = [other for other in self.tree.nodes.copy() if recursive and other.startswith(f"{path}/")]
+            below = [other for other in self.tree.nodes if recursive and other.startswith(f"{path}/")]
             self._edit(path, [Delete(deleted, ANY_VERSION) for deleted in sorted([path, *below], reverse=True)])
 
     def _edit(self, path: str, ops: Sequence[Op]) -> None:
@@ -221,11 +247,15 @@ class FakeZooKeeper:
     def stop(self) -> None:
         """Stop the server: every connection is lost, sessions stay."""
         self.running = False
+        if self._listener is not None:
+            self._listener.disconnect()
         for port in self._ports.copy():
             port.session.update(SessionState.SUSPENDED)
 
     def start(self, *, expire_sessions: bool = False) -> None:
         """Restart the server and reconnect its clients. With `expire_sessions`, they get new sessions."""
+        if self._listener is not None and expire_sessions:
+            self._listener.disconnect(expire_sessions=True)
         self.running = True
         for port in self._ports.copy():
             if expire_sessions:
@@ -237,7 +267,8 @@ class FakeZooKeeper:
 
     def expire(self, port: "FakeZooKeeperPort") -> None:
         """Expire a client's session and delete its ephemeral znodes. It gets a new session if the server is running."""
-        self.tree.delete_ephemerals(port.session_id)
+        with self.lock:
+            self.tree.delete_ephemerals(port.session_id)
         port.session_id = 0
         port.session.update(SessionState.EXPIRED)
         if self.running:
@@ -251,12 +282,12 @@ class FakeZooKeeper:
     def close(self, port: "FakeZooKeeperPort") -> None:
         """Close a client's session permanently, and delete its ephemeral znodes."""
         self._ports.remove(port)
-        self.tree.delete_ephemerals(port.session_id)
+        with self.lock:
+            self.tree.delete_ephemerals(port.session_id)
         port.session.update(SessionState.CLOSED)
 
     def _open_session(self, port: "FakeZooKeeperPort") -> None:
-        self._last_session_id += 1
-        port.session_id = self._last_session_id
+        port.session_id = self.new_session_id()
         port.session.update(SessionState.CONNECTED)
 
     def take_faults(self, on: On, touched: Sequence[str]) -> list[Fault]:

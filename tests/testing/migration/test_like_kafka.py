@@ -38,7 +38,8 @@ def m(like_kafka):
     with kafka_migration(simulated=True, like_kafka=like_kafka, **options) as m:
         m.advance("dual-write")
         yield m
-        assert not (like_kafka and told(m.controller))
+        # A problem that depends on a race is never reproduced, so it is reported in both modes.
+        assert not (like_kafka and told(m.controller).keys() - {"changes-during-sync"})
 
 
 def missing(m):

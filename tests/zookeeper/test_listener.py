@@ -1,0 +1,136 @@
+"""The in-memory ZooKeeper's sessions, limits and refusals, as its network clients see them."""
+
+import socket
+from contextlib import closing
+from queue import SimpleQueue
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.protocol import serialization as kazoo
+from kazoo.security import OPEN_ACL_UNSAFE
+
+from pykraft.zookeeper import jute
+from pykraft.zookeeper.errors import NotConnectedError, ZkCode
+from pykraft.zookeeper.fake import listener, requests, sessions, watches
+from pykraft.zookeeper.port import GetData
+from tests.support.waiting import until
+
+from .raw_client import PING, WAIT_S, Plain, RawClient, encoded
+
+pytestmark = pytest.mark.integration
+EPHEMERAL = kazoo.Create("/mine", b"", OPEN_ACL_UNSAFE, 1)
+
+
+@pytest.fixture
+def connect(listening):
+    clients = []
+
+    def new(*arguments, **options):
+        clients.append(RawClient(listening.address, *arguments, **options))
+        return clients[-1]
+
+    yield new
+    for each in clients:
+        each.close()
+
+
+def is_alive(client):
+    return client.ask(Plain(PING))[0] == ZkCode.OK
+
+
+def test_a_write_in_this_process_fires_a_clients_watch_and_the_reverse_is_visible(listening):
+    client, seen = KazooClient(listening.address), SimpleQueue()
+    client.start(WAIT_S)
+    with closing(client):
+        client.DataWatch("/controller", lambda data, _: seen.put(data))
+        assert seen.get(timeout=WAIT_S) is None
+        listening.create("/controller", "1")
+        assert seen.get(timeout=WAIT_S) == b"1"
+        client.set("/controller", b"2")
+        assert (listening.get("/controller"), client.command(b"ruok")) == (b"2", "imok")
+        client.stop()
+
+
+def test_a_session_outlives_its_connection_and_a_restart_until_its_timeout(listening, connect):
+    first = connect()
+    first.ask(EPHEMERAL)
+    listening.stop()
+    assert first.receive() is None
+    listening.start()
+    second = connect(first, timeout_ms=1)
+    assert (second.session_id, second.timeout_ms) == (first.session_id, sessions.TIMEOUT_MS_MIN)
+    until(lambda: "mine" not in listening.get_children("/"), "the session expires", deadline_s=WAIT_S)
+    assert second.receive() is None
+    assert connect(second).session_id == 0
+
+
+def test_a_session_is_resumed_only_with_its_password_and_then_leaves_its_old_connection(connect):
+    first = connect()
+    password, first.password = first.password, b"x" * 16
+    assert connect(first).session_id == 0
+    assert is_alive(first)
+    first.password = password
+    assert is_alive(connect(first))
+    assert first.receive() is None
+
+
+def test_a_restart_can_expire_the_sessions_and_the_end_closes_the_port(listening, connect):
+    connect().ask(EPHEMERAL)
+    listening.start(expire_sessions=True)
+    assert "mine" not in listening.get_children("/")
+    port = listening.port
+    listening.stop_listening()
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", port), WAIT_S)
+    with pytest.raises(NotConnectedError):
+        connect()
+
+
+@pytest.mark.parametrize(
+    "data",
+    [encoded(-5), encoded(1 << 20), encoded(3) + b"abc", encoded(8) + encoded(1) + encoded(99)]
+    + [
+        encoded(8 + len(body)) + encoded(1) + encoded(code) + body
+        for code, body in [(4, encoded(1000)), (1, encoded(1) + b"\xff"), (101, bytes(8) + encoded(2**31 - 1))]
+    ],
+    ids=["negative length", "too long", "short header", "unknown request", "long string", "not UTF-8", "long list"],
+)
+def test_a_bad_frame_closes_only_its_connection(connect, caplog, data):
+    good, bad = connect(), connect()
+    bad.socket.sendall(data)
+    assert bad.receive() is None
+    assert is_alive(good)
+    assert "closes a connection" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "unsupported", [Plain(106, "/", 1), kazoo.Create("/c", b"", OPEN_ACL_UNSAFE, 4), Plain(102, "token")], ids=repr
+)
+def test_what_is_not_simulated_is_refused_with_advice(connect, caplog, unsupported):
+    client = connect()
+    assert client.ask(unsupported)[0] == ZkCode.UNIMPLEMENTED
+    assert "leave out simulated=True" in caplog.text
+    assert is_alive(client)
+
+
+def test_watches_sessions_and_connections_have_limits(listening, connect, monkeypatch):
+    client = connect()
+    for module, limit in (sessions, "SESSIONS_MAX"), (listener, "CONNECTIONS_MAX"):
+        with monkeypatch.context() as patch:
+            patch.setattr(module, limit, 1)
+            with pytest.raises(ConnectionResetError):
+                connect()
+    monkeypatch.setattr(watches, "WATCHES_MAX", 1)
+    assert client.ask(kazoo.Exists("/a", True))[0] == ZkCode.NO_NODE
+    client.send(encoded(1) + encoded(kazoo.Exists.type) + kazoo.Exists("/b", True).serialize())
+    assert client.receive() is None
+
+
+def test_the_response_to_a_multi_read_has_a_limit(listening, connect, monkeypatch):
+    monkeypatch.setattr(requests, "MULTI_READ_BYTES_MAX", 1_500)
+    listening.create("/big", bytes(1_000))
+    once, twice = (jute.encode_multi_read([GetData("/big")] * times, jute.Chroot("")) for times in (1, 2))
+    client = connect()
+    assert client.ask(Plain(jute.MULTI_READ, once))[0] == ZkCode.OK
+    client.send(encoded(1) + encoded(jute.MULTI_READ) + twice)
+    assert client.receive() is None
