@@ -14,7 +14,7 @@ import pytest
 from pykraft.cli.log import edit
 from pykraft.cli.main import main
 from pykraft.testing import controller
-from tests.log_tools.logs import Log, topic
+from tests.log_tools.logs import UNCHECKED, Log, topic
 from tests.log_tools.samples import CONTROLLER_DATA
 from tests.support.command import DEADLINE_S, PYKRAFT
 
@@ -37,6 +37,7 @@ def test_a_log_command_on_a_full_disk_names_its_output_path_and_leaves_no_partia
     if "--parquet" in words:
         pytest.importorskip("pyarrow")
     given = [CONTROLLER_DATA if word == "LOG" else word for word in words.split()]
+    given[2:2] = UNCHECKED if given[0] == "recover" else ()
     room_bytes = 30_000 if "--export" in words else 500  # A page needs a temporary file first.
     (line,) = on_full_disk("log", *given, tmp_path / "target", room_bytes=room_bytes).splitlines()
     assert str(tmp_path / "target") in line

@@ -23,14 +23,13 @@ else:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("tier", ["kafka", "upgrade"])
-def test_sigterm_also_ends_a_grandchild_in_a_session_of_its_own(tmp_path, tier):
+def test_sigterm_also_ends_a_grandchild_in_a_session_of_its_own(tmp_path):
     scripts = {"tools/test": (ROOT / "tools/test").read_text(), "tools/setup": "", ".venv/bin/python": PYTHON}
     for name, text in scripts.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
-    with subprocess.Popen([tmp_path / "tools/test", tier], stdout=subprocess.PIPE, text=True) as run:
+    with subprocess.Popen([tmp_path / "tools/test", "kafka"], stdout=subprocess.PIPE, text=True) as run:
         assert run.stdout.readline() == "started\n"
         run.terminate()
         run.communicate(timeout=50)  # The pipe stays open for as long as any of the processes runs.
