@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from pykraft.lab import jars
-from tests.chaos.runs import HERE, findings, java_application, kinds, python_application, verdict_of
+from tests.chaos.runs import HERE, java_application, kinds, python_application, verdict_of
 from tests.lab.helpers import ensure_more
 
 pytestmark = [pytest.mark.nightly, pytest.mark.integration, pytest.mark.timeout(900)]
@@ -23,6 +23,11 @@ def releases(affected, fixed, *found):
     return pytest.mark.parametrize(
         ("release", "expected"), [(affected, set(found)), (fixed, set())], ids=[affected, fixed]
     )
+
+
+def findings(directory, application, *options, **environment):
+    """Return the findings of a run, apart from the records that a producer gives up when it crashes or stalls."""
+    return verdict_of(directory, application, "--allow", "abandoned", *options, **environment)["findings"]
 
 
 def installed(directory, *requirements):
