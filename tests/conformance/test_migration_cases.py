@@ -295,7 +295,7 @@ def command_against(c, zookeeper, monkeypatch):
     )
 
 
-@pytest.mark.kafka_migration(simulated=True)
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False)
 def test_the_suite_refuses_an_already_migrated_cluster_without_registering_any_broker(
     kafka_migration, monkeypatch, capsys
 ):

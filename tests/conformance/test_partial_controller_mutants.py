@@ -146,7 +146,7 @@ def test_a_slow_controller_passes_a_case_that_runs_longer_than_the_broker_sessio
     assert result.seconds > 5
 
 
-@pytest.mark.kafka_migration(simulated=True)
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False)
 def test_a_controller_in_dual_write_passes_the_cases_that_shrink_an_isr(kafka_migration):
     kafka_migration.advance("dual-write")
     for case_id in "C-ISR-11", "C-ISR-12", "C-ISR-14":

@@ -9,8 +9,11 @@ from pykraft.migration_tools.orchestrator.broker_views import BrokerView
 from pykraft.testing import WaitTimeoutError
 from pykraft.testing.migration.simulated_views import SimulatedViews
 
-pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, topics={"orders": 2})]
-three_controllers = pytest.mark.kafka_migration(simulated=True, topics={"orders": 2}, controllers=3)
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 2}),
+]
+three_controllers = pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 2}, controllers=3)
 
 
 @pytest.fixture

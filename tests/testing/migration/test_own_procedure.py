@@ -27,7 +27,7 @@ def test_znodes_can_be_created_set_and_deleted():
 
 @pytest.mark.integration
 @pytest.mark.expiry
-@pytest.mark.kafka_migration(simulated=True, controllers=3, topics={"orders": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, controllers=3, topics={"orders": 1})
 def test_controllers_can_be_started_replaced_and_restarted_in_kraft_mode_individually(kafka_migration):
     m = kafka_migration
     rule = m.controller.on("CreateTopics", delay_s=0.01, optional=True)
@@ -50,7 +50,7 @@ def test_controllers_can_be_started_replaced_and_restarted_in_kraft_mode_individ
     m.controller.controllers[3002].wait(lambda image: "orders" in image.topics_by_name, TIMEOUT_S)
 
 
-@pytest.mark.kafka_migration(simulated=True)
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False)
 def test_an_invalid_argument_to_replace_or_restart_leaves_the_controllers_running(kafka_migration):
     controllers = kafka_migration.controllers
     controllers.start()
@@ -64,7 +64,7 @@ def test_an_invalid_argument_to_replace_or_restart_leaves_the_controllers_runnin
     assert controllers.is_running
 
 
-@pytest.mark.kafka_migration(simulated=True)
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False)
 def test_a_restart_whose_registration_is_rejected_raises_and_leaves_the_broker_stopped(kafka_migration):
     kafka_migration.controllers.start()
     broker = kafka_migration.broker(2)
@@ -75,7 +75,7 @@ def test_a_restart_whose_registration_is_rejected_raises_and_leaves_the_broker_s
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 3})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 3})
 def test_a_broker_shuts_down_during_dual_write_and_returns_before_the_migration_is_finalized(kafka_migration):
     m = kafka_migration
     m.advance("dual-write")

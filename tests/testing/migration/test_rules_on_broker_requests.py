@@ -6,7 +6,7 @@ from pykraft.migration.propagator import RequestType
 
 TIMEOUT_S = 30
 
-pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, topics={})]
+pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={})]
 
 
 @pytest.fixture

@@ -54,7 +54,7 @@ def test_a_simulated_broker_rejects_requests_with_a_stale_controller_or_broker_e
             c.wait_request(api, broker=2, error=f"STALE_{field.upper()}", timeout_s=TIMEOUT_S)
 
 
-@pytest.mark.kafka_migration(simulated=True, replica_lag_time_max_ms=500)
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, replica_lag_time_max_ms=500)
 def test_a_follower_that_does_not_fetch_leaves_the_isr(kafka_migration):
     (m := kafka_migration).advance("dual-write")
     m.controller.on("LeaderAndIsr", broker=2, close=True, times=None)
@@ -75,7 +75,7 @@ def test_partition_leaders_are_elected_in_zookeeper_mode_before_the_migration(is
 
 
 @pytest.mark.expiry
-@pytest.mark.kafka_migration(simulated=True, controllers=3)
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, controllers=3)
 def test_zk_diff_waits_for_a_new_quorum_leader_after_the_leader_is_killed(kafka_migration):
     (m := kafka_migration).advance("dual-write")
     m.controller.kill_leader()

@@ -30,7 +30,7 @@ AUTHORIZER = {
 
 
 def migration(**settings):
-    return pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, **settings)
+    return pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, **{"like_kafka": False, **settings})
 
 
 def config(m, entity):
@@ -111,7 +111,7 @@ def test_configs_and_ip_quotas_that_are_invalid_in_kafka_are_rejected_during_dua
         assert alter_quota(m, "ip", address, "connection_creation_rate", 9.0) == ErrorCode[code]
 
 
-@migration(like_kafka=False)
+@migration()
 def test_a_config_value_that_brokers_cannot_parse_blocks_a_rollback_but_not_config_changes(kafka_migration):
     m = kafka_migration
     write(m, "topics/orders", {"message.format.version": "3.9.", "min.insync.replicas": "two"})
