@@ -88,6 +88,8 @@ class HealthTracker:
         self.quorum.add(entry)
         if entry.delta.zk_migration_state not in (None, image.zk_migration_state):
             self.migration_since = mark
+        if entry.delta.brokers and entry.delta.topics:  # A transaction may have elected these brokers.
+            self.partitions.leading_none.clear()
         for key, before in entry.delta.brokers.items():
             self._add_broker(key, before, image, mark)
         if entry.delta.configs or entry.delta.topics:
@@ -128,8 +130,7 @@ class HealthTracker:
     def _has_led(self, key: int, image: MetadataImage, fenced: Mark) -> bool | None:
         """Return whether a broker led a partition until it was fenced, or None if a trimmed log does not show that."""
         led_until_ms = self.partitions.led_until_ms
-        leaders = (state.leader for topic in image.topics_by_id.values() for state in topic.partitions.values())
-        if led_until_ms.get(key) == fenced.time_ms or key in leaders:
+        if led_until_ms.get(key) == fenced.time_ms or self.partitions.is_leader(key, image):
             return True
         if led_until_ms.get(UNKNOWN) == fenced.time_ms:
             may_name_same_leader = (
@@ -147,8 +148,8 @@ class HealthTracker:
             for resource, before in step.delta.configs.items()
             if before.get(MIN_ISR) != image.configs.get(resource, {}).get(MIN_ISR)
         ]
-        if changed:
-            partitions.min_isr.clear()
+        for resource in changed:
+            partitions.min_isr.forget(resource)
         for topic_id, change in step.delta.topics.items():
             if change.removed is not None:
                 partitions.remove(change.removed)

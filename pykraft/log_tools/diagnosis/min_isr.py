@@ -29,7 +29,7 @@ class MinIsr(NamedTuple):
 class MinIsrSettings:
     """Looks up and caches min.insync.replicas.
 
-    Call `clear` after the config changes. `static` is the value assumed for the brokers' server.properties.
+    Call `forget` after the config changes. `static` is the value assumed for the brokers' server.properties.
     """
 
     def __init__(self, static: int) -> None:
@@ -42,6 +42,14 @@ class MinIsrSettings:
     def clear(self) -> None:
         """Clear the cached values."""
         self.highest, self._topics, self._brokers = {}, {}, None
+
+    def forget(self, resource: ConfigResource) -> None:
+        """Clear the cached values that depend on the config of one topic or broker, or of the cluster."""
+        if resource.type == ResourceType.TOPIC:
+            self._topics.pop(resource.name, None)
+            self.highest.pop(resource.name, None)
+        else:
+            self.clear()
 
     def configured(self, topic: str, leader: int, image: MetadataImage) -> MinIsr:
         """Return min.insync.replicas from the topic, else the leader, else the cluster, else the assumed value."""

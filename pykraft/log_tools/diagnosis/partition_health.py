@@ -99,6 +99,8 @@ class PartitionTracker:
         self.outages: dict[PartitionKey, Outages] = {}
         self.led_until_ms: dict[int, int] = {}
         """When each broker last lost a leadership."""
+        self.leading_none: set[int] = set()
+        """The brokers that `is_leader` has found to lead no partition, until their next election."""
         self._under_replicated: dict[PartitionKey, tuple[int, int]] = {}
         self._conditions: dict[PartitionKey, _Conditions] = {}
         self._earlier_states: dict[PartitionKey, tuple[PartitionRegistration, ...]] = {}
@@ -123,6 +125,14 @@ class PartitionTracker:
                     _still_empty(emptied, image),
                     self._earlier_states.get(key, ()),
                 )
+
+    def is_leader(self, broker_id: int, image: MetadataImage) -> bool:
+        """Return whether a broker leads a partition. A replay does not keep the image's own counts up to date."""
+        leaders = (state.leader for topic in image.topics_by_id.values() for state in topic.partitions.values())
+        if broker_id not in self.leading_none and broker_id in leaders:
+            return True
+        self.leading_none.add(broker_id)
+        return False
 
     def forget_events(self) -> None:
         """Forget the elections and outages so far."""
@@ -150,6 +160,7 @@ class PartitionTracker:
             )
             if leader != before.leader:
                 led_until_ms[before.leader] = time_ms
+                self.leading_none.discard(leader)
             elif size > len(was):
                 if is_plain and size == len(after.replicas):  # The most frequent change: all are in sync again.
                     under_replicated.pop(key := (topic.id, number), None)
@@ -184,6 +195,7 @@ class PartitionTracker:
     ) -> None:
         """Follow the change of one partition from `before` to `state`."""
         key, leader = (topic.id, number), state.leader
+        self.leading_none.discard(leader)
         old = self._conditions.pop(key, _NONE)
         last_leader, departure, emptied = old[3:]
         if before is not None and (before.leader, leader) == (UNKNOWN, NO_LEADER) and before.replicas != state.replicas:
