@@ -51,6 +51,14 @@ class Wanted(NamedTuple):
     directory: Callable[[PurePosixPath], bool] = lambda _: False
 
 
+class _Member(NamedTuple):
+    """A member of an archive, with the size that its header states. Only a regular file has `content`."""
+
+    name: str
+    content: IO[bytes] | None = None
+    size_bytes: int = 0
+
+
 def is_archive(head: bytes) -> bool:
     """Return whether the first `HEAD_BYTES` of a file are those of an archive or a compressed file."""
     return _is_tar(head) or head.startswith((*_COMPRESSIONS, *_ZIP, *_OTHERS))
@@ -145,36 +153,36 @@ class _Unpacker:
             self._write(target, b"", stream)
             return target
 
-    def _tar(self, stream: IO[bytes]) -> Iterator[tuple[str, IO[bytes] | None]]:
+    def _tar(self, stream: IO[bytes]) -> Iterator[_Member]:
         limited: Any = _LimitedStream(self._archive, stream)
         with tarfile.open(fileobj=limited, mode="r:") as tar:
             for member in tar:
                 name = f"{member.name}/" if member.isdir() else member.name
-                yield name, tar.extractfile(member) if member.isreg() else None
+                yield _Member(name, tar.extractfile(member) if member.isreg() else None, member.size)
         if limited.last_read != bytes(tarfile.BLOCKSIZE):  # tarfile takes a damaged header for the end.
             raise _refusal(self._archive, "it is cut off or damaged")
         while limited.read(MEMBER_HEADER_BYTES_MAX):
             pass  # The checksum of the compression is at the end.
 
-    def _zip(self, file: IO[bytes]) -> Iterator[tuple[str, IO[bytes] | None]]:
+    def _zip(self, file: IO[bytes]) -> Iterator[_Member]:
         with zipfile.ZipFile(file) as archive:
             for member in archive.infolist():
                 name = member.filename.replace("\\", "/")
                 if member.is_dir() or stat.S_ISLNK(member.external_attr >> 16):
-                    yield name, None
+                    yield _Member(name)
                     continue
                 if member.flag_bits & 1 or member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
                     raise _refusal(
                         self._archive, f"{name!r} is encrypted, or compressed by another method than deflate"
                     )
                 with archive.open(member) as content:
-                    yield name, content
+                    yield _Member(name, content, member.file_size)
 
-    def _members(self, members: Iterator[tuple[str, IO[bytes] | None]]) -> Path:
-        """Write the wanted members. The content is None for a member that is not a regular file."""
+    def _members(self, members: Iterator[_Member]) -> Path:
+        """Write the wanted members."""
         self._target.mkdir()
         links = []
-        for count, (text, content) in enumerate(members, 1):
+        for count, (text, content, size_bytes) in enumerate(members, 1):
             if count > MEMBERS_MAX:
                 raise _refusal(self._archive, f"it has more than {MEMBERS_MAX:,} members")
             name = PurePosixPath(text.lstrip("/"))
@@ -193,6 +201,7 @@ class _Unpacker:
                 raise _refusal(self._archive, f"{text!r} is a link or a device, not a file")
             if (self._target / name).exists():
                 raise _refusal(self._archive, f"it has {text!r} twice")
+            _check_size(self._archive, self._written_bytes + size_bytes)
             self._write(self._target / name, head, content)
         for name in links:  # A link in a directory without wanted files is ignored: its name matches only by chance.
             if any(each.is_file() for each in (self._target / name.parent).glob("*")):
@@ -205,7 +214,7 @@ class _Unpacker:
             piece = head or content.read(MEMBER_HEADER_BYTES_MAX)
             while piece:
                 self._written_bytes += len(piece)
-                _check_size(self._archive, self._written_bytes)
+                _check_size(self._archive, self._written_bytes)  # A header can lie, and a compressed file has none.
                 file.write(piece)
                 piece = content.read(MEMBER_HEADER_BYTES_MAX)
 

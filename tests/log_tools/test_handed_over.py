@@ -29,6 +29,7 @@ from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from tests.log_tools.samples import SEGMENT, TIMESTAMP_MS, leader_change
+from tests.support.work import calls_by_thread
 
 DIRECTORY = "__cluster_metadata-0"
 SNAPSHOT = checkpoint_name(OffsetAndEpoch(9, 1))
@@ -171,6 +172,17 @@ def test_an_archive_is_refused_if_it_has_path_traversal_links_duplicates_or_too_
         monkeypatch.setattr(archives, name, value)
     assert reason in run("image", tar(tmp_path / "a.tar", *members), code=2)[1]
     assert not [*(tmp_path / "tmp").iterdir()]
+
+
+@pytest.mark.parametrize("form", ["gztar", "zip"])
+def test_an_archive_that_states_too_large_a_size_is_refused_before_it_is_unpacked(tmp_path, run, monkeypatch, form):
+    (tmp_path / "large").mkdir()
+    (tmp_path / "large" / SEGMENT).write_bytes(bytes(500_001))
+    path = shutil.make_archive(str(tmp_path / "large"), form, tmp_path / "large")
+    monkeypatch.setattr(archives, "UNPACKED_BYTES_MAX", 500_000)
+    opened = calls_by_thread(monkeypatch, archives, "open_private")
+    assert "it holds more than" in run("verify", path, code=2)[1]
+    assert not opened
 
 
 def test_a_truncated_archive_is_refused_instead_of_being_read_partially(log, tmp_path, run):
