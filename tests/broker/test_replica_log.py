@@ -15,6 +15,7 @@ from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.log.batch import read_header
 from tests.broker.replicas import Host, batch, replica
 from tests.support.profile import seeds
+from tests.support.work import steps_of
 
 SIZE = len(batch())
 
@@ -31,6 +32,15 @@ def log_of(*timestamps_ms, epochs=(), segment_bytes=2 * SIZE, segment_ms=10**9):
 
 def segments(log):
     return [(each.base_offset, each.size_bytes // SIZE, each.first_ms, each.latest_ms) for each in log.segments.all]
+
+
+def test_a_search_by_time_does_not_read_the_earlier_batches_again():
+    def cost(batches):
+        log = log_of(*range(batches))
+        assert log.find_max_timestamp().offset == batches - 1
+        return steps_of(lambda: (log.find_timestamp(batches - 2), log.find_max_timestamp()))
+
+    assert cost(200) == cost(20)
 
 
 def check_reads(log, batches, rng):

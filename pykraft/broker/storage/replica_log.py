@@ -56,6 +56,8 @@ class SimulatedLog:
         """The offset after each batch."""
         self._positions = array("q", [0])
         """The byte position of each batch and of the log's end. Only differences matter: the first need not be 0."""
+        self._max_timestamps = array("q")
+        """For the first batches, the largest timestamp up to each. A search by time adds those that are missing."""
         self._epochs: list[EpochStart] = []
 
     # -- reading -------------------------------------------------------------------------------------------------
@@ -130,7 +132,8 @@ class SimulatedLog:
 
     def find_timestamp(self, timestamp_ms: int) -> Record | None:
         """Return the first record whose timestamp is at least `timestamp_ms`. Raises ApiError as `records` does."""
-        for batch in self._batches:
+        for index in range(bisect_left(self._time_index(), timestamp_ms), len(self._batches)):
+            batch = self._batches[index]
             if read_header(batch).max_timestamp_ms >= timestamp_ms:
                 for record in decode_records(batch):
                     if record.timestamp_ms >= timestamp_ms and record.offset >= self.start_offset:
@@ -139,7 +142,15 @@ class SimulatedLog:
 
     def find_max_timestamp(self) -> Record | None:
         """Return the first record with the largest timestamp. Raises ApiError as `records` does."""
-        return self.find_timestamp(max((read_header(each).max_timestamp_ms for each in self._batches), default=-1))
+        return self.find_timestamp(self._time_index()[-1]) if self._batches else None
+
+    def _time_index(self) -> Sequence[int]:
+        """Return the largest timestamp up to each batch, in ms."""
+        known = self._max_timestamps
+        for batch in self._batches[len(known) :]:
+            timestamp_ms = read_header(batch).max_timestamp_ms
+            known.append(max(known[-1], timestamp_ms) if known else timestamp_ms)
+        return known
 
     def epoch_at(self, offset: int) -> int:
         """Return the leader epoch of an offset, -1 if it is unknown."""
@@ -185,7 +196,7 @@ class SimulatedLog:
         """Remove the batches that end after an offset."""
         kept = self._index(end_offset)
         self._grow(self._positions[kept] - self._positions[-1])
-        del self._batches[kept:], self._next_offsets[kept:], self._positions[kept + 1 :]
+        del self._batches[kept:], self._next_offsets[kept:], self._positions[kept + 1 :], self._max_timestamps[kept:]
         self.start_offset = min(self.start_offset, end_offset)
         self.end_offset = self._next_offsets[-1] if self._batches else self.start_offset
         self.high_watermark = min(self.high_watermark, self.end_offset)
@@ -214,7 +225,12 @@ class SimulatedLog:
             self.start_offset, epoch = offset, self.epoch_at(offset)
             removed = self._index(offset)
             self._grow(self._positions[0] - self._positions[removed])
-            del self._batches[:removed], self._next_offsets[:removed], self._positions[:removed]
+            del (
+                self._batches[:removed],
+                self._next_offsets[:removed],
+                self._positions[:removed],
+                self._max_timestamps[:],
+            )
             self.segments.replace(0, self.segments.index(offset) if self._batches else len(self.segments.all))
             self.producers.transactions.delete_before(offset)
             if epoch >= 0:
@@ -237,6 +253,7 @@ class SimulatedLog:
         self._grow(self._positions[0] - first_position)
         self._batches[:replaced], self._next_offsets[:replaced] = batches, array("q", next_offsets)
         self._positions[: replaced + 1] = array("q", accumulate(map(len, batches), initial=first_position))
+        del self._max_timestamps[:]
 
     def _grow(self, size: int) -> None:
         self.size_bytes += size
