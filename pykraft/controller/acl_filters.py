@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from pykraft.controller.authorizer import WILDCARD, AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.controller.errors import TooManyRecordsError
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Acl
 from pykraft.protocol.uuids import Uuid
 
@@ -19,6 +20,8 @@ ANY: Final = 1
 MATCHES_MAX: Final = 100_000
 """How many ACLs the filters of a request may match together, as each takes 200 bytes of the response. Kafka has no such
 limit."""
+LOOKUPS_MAX: Final = 1_000
+"""For filters that need more lookups of resource names than this, all ACLs are compared instead."""
 
 _RESOURCE_TYPES: Final = frozenset(AclResourceType)
 _PATTERN_TYPES: Final = frozenset(PatternType)
@@ -88,6 +91,20 @@ class AclFilter(NamedTuple):
                     yield self._replace(resource_name=name[:length], pattern_type=PatternType.PREFIXED)
 
 
+def candidate_acls(image: MetadataImage, filters: Iterable[AclFilter]) -> dict[Uuid, Acl]:
+    """Return a copy of the ACLs that the filters can match, judging by their resource names."""
+    names: dict[str, None] = {}
+    lookups = 0
+    for each in filters:
+        name, is_match = each.resource_name, each.pattern_type == PatternType.MATCH
+        if name is None or (lookups := lookups + 1 + len(name) * is_match) > LOOKUPS_MAX:
+            return dict(image.acls)
+        names[name] = None
+        if is_match:
+            names |= dict.fromkeys((WILDCARD, *(name[:length] for length in range(len(name)))))
+    return image.acls_named(names)
+
+
 class AclMatches:
     """Collects the ACLs that match each of many filters, in one pass over the ACLs.
 
@@ -96,7 +113,7 @@ class AclMatches:
     """
 
     def __init__(self, acls: Iterable[Acl]) -> None:
-        """Start without filters. `acls` must be all existing ACLs, whose prefix lengths are needed for MATCH."""
+        """Start without filters. `acls` are the ACLs to compare, whose prefix lengths are needed for MATCH."""
         self._prefix_lengths = {len(acl.resource_name) for acl in acls if acl.pattern_type == PatternType.PREFIXED}
         self._kinds: dict[tuple[str, ...], tuple[Callable[[object], Any], dict[Any, list[KeyedAcl]]]] = {}
         self._found: dict[AclFilter, list[list[KeyedAcl]]] = {}

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from pykraft.controller.acl_filters import ANY, AclFilter, AclMatches
+from pykraft.controller.acl_filters import ANY, AclFilter, AclMatches, candidate_acls
 from pykraft.controller.authorizer import (
     CLUSTER_NAME,
     AclOperation,
@@ -30,6 +30,7 @@ from pykraft.controller.time_slices import (
     in_time_slices,
     validated,
 )
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import Acl
 from pykraft.image.records import access_control_entry_record
@@ -111,7 +112,7 @@ def create_acls(ctx: OperationContext, request: CreateAclsRequestData) -> Contro
     def validator(ctx: OperationContext) -> Callable[[Acl], Records]:
         nonlocal known_at
         if known_at[0] != ctx.image.structure_offset:
-            known = {acl for acl in ctx.image.acls.values() if acl.resource_name in names}
+            known = {*ctx.image.acls_named(names).values()}
             known_at = ctx.image.structure_offset, known
         _, known = known_at
         operation_max = _operation_max(ctx)
@@ -161,7 +162,8 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
 
     def work(time_slice: TimeSlice) -> TimeSliced[DeleteAclsResponseData]:
         filters: list[tuple[AclFilter, str | None]] = []
-        matches = AclMatches(time_slice.ctx.image.acls.values())
+        acls = candidate_acls(time_slice.ctx.image, map(_filter, request.filters))
+        matches = AclMatches(acls.values())
         for entry in request.filters:
             if time_slice.is_over(ENTRY_VALIDATION_US):
                 yield
@@ -170,7 +172,7 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
             filters.append((acl_filter, problem))
             if problem is None:
                 matches.add(acl_filter)
-        for keyed in [*time_slice.ctx.image.acls.items()]:
+        for keyed in acls.items():
             if time_slice.is_over(matches.kinds):
                 yield
             matches.compare(keyed)
@@ -191,6 +193,11 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
         return response
 
     return in_time_slices(ctx, work)
+
+
+def acls_to_describe(image: MetadataImage, request: DescribeAclsRequestData) -> Iterable[Acl]:
+    """Return a copy of the ACLs that `describe_acls` needs for a request."""
+    return candidate_acls(image, [_filter(request)]).values()
 
 
 def describe_acls(

@@ -6,7 +6,7 @@ One writer applies records in order. Sources: metadata/src/main/java/org/apache/
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -91,6 +91,8 @@ class MetadataImage(PartitionTallies):
         self.delegation_tokens: dict[str, DelegationToken] = {}
         self.transaction_name: str | None = None
         self.transaction_start_offset: int | None = None
+        self._acl_ids: dict[str, dict[Uuid, None]] | None = None
+        """The ids of the ACLs by resource name, from the first call of `acls_named` on."""
         self._delta = MetadataDelta()
         self._delta_before_transaction: MetadataDelta | None = None
 
@@ -161,6 +163,15 @@ class MetadataImage(PartitionTallies):
 
     def topic_configs(self, name: str) -> Mapping[str, str]:
         return self.configs.get(ConfigResource(ResourceType.TOPIC, name), {})
+
+    def acls_named(self, names: Iterable[str]) -> dict[Uuid, Acl]:
+        """Return the ACLs that have one of these resource names, by id."""
+        if (ids := self._acl_ids) is None:
+            ids = {}
+            for acl_id, acl in self.acls.items():
+                ids.setdefault(acl.resource_name, {})[acl_id] = None
+            self._acl_ids = ids
+        return {acl_id: self.acls[acl_id] for name in names for acl_id in ids.get(name, ())}
 
     def take_delta(self) -> MetadataDelta | None:
         """Return the changes since the last call, or None. An open transaction's changes are held until its end."""
@@ -397,6 +408,10 @@ class MetadataImage(PartitionTallies):
 
     def _acl(self, record: AccessControlEntryRecord, offset: int) -> None:
         self._delta.acls.setdefault(record.id, self.acls.get(record.id))
+        if record.id in self.acls:
+            self._acl_ids = None
+        elif self._acl_ids is not None:
+            self._acl_ids.setdefault(record.resource_name, {})[record.id] = None
         self.acls[record.id] = Acl(
             record.resource_type,
             record.resource_name,
@@ -410,7 +425,11 @@ class MetadataImage(PartitionTallies):
     def _remove_acl(self, record: RemoveAccessControlEntryRecord, offset: int) -> None:
         if record.id not in self.acls:
             raise ReplayError(f"offset {offset}: no ACL has the id {uuid_to_text(record.id)}")
-        self._delta.acls.setdefault(record.id, self.acls.pop(record.id))
+        acl = self.acls.pop(record.id)
+        self._delta.acls.setdefault(record.id, acl)
+        if self._acl_ids is not None:
+            del self._acl_ids[acl.resource_name][record.id]
+            _set_or_remove(self._acl_ids, acl.resource_name, self._acl_ids[acl.resource_name])
 
     def _token(self, record: DelegationTokenRecord, offset: int) -> None:
         self._delta.delegation_tokens.setdefault(record.token_id, self.delegation_tokens.get(record.token_id))
@@ -496,6 +515,8 @@ class MetadataImage(PartitionTallies):
             (self.delegation_tokens, delta.delegation_tokens),
         ):
             _restore(mine, before)
+        if delta.acls:
+            self._acl_ids = None
         for resource, configs in delta.configs.items():
             _set_or_remove(self.configs, resource, configs)
         for entity, quotas in delta.client_quotas.items():
@@ -536,7 +557,7 @@ def _features(features: list[Any]) -> tuple[FeatureRange, ...]:
     return tuple(FeatureRange(f.name, f.min_supported_version, f.max_supported_version) for f in features)
 
 
-def _set_or_remove(into: dict[Any, Any], key: Any, values: dict[str, Any]) -> None:
+def _set_or_remove(into: dict[Any, Any], key: Any, values: dict[Any, Any]) -> None:
     if values:
         into[key] = values
     else:

@@ -10,6 +10,7 @@ import pytest
 from pykraft.controller import acl_filters, time_slices
 from pykraft.controller.acl_filters import AclFilter, AclMatches
 from pykraft.controller.acls import (
+    acls_to_describe,
     check_create_acls_body,
     check_delete_acls_body,
     check_describe_acls_body,
@@ -26,6 +27,7 @@ from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, Dele
 from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
 from tests.controller.cluster import Cluster
 from tests.support.situations import reached
+from tests.support.work import steps_of
 
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 NONE, BAD_REQUEST, SERVER_ERROR = ErrorCode.NONE, ErrorCode.INVALID_REQUEST, ErrorCode.UNKNOWN_SERVER_ERROR
@@ -436,3 +438,23 @@ def test_delete_acls_returns_every_deleted_acl_when_it_runs_over_many_time_slice
     (result,) = stocked.run(lambda ctx: delete_acls(ctx, DeleteAclsRequestData([one_filter()]))).filter_results
     assert (len(result.matching_acls), len(stocked.image.acls)) == (count, 0)
     assert len(stocked.parts) > count
+
+
+@pytest.mark.parametrize("pattern_type", [LITERAL, MATCH])
+def test_the_requests_for_one_resource_cost_the_same_among_ten_times_as_many_acls(pattern_type: int) -> None:
+    def cost(others: int) -> int:
+        cluster = Cluster(authorizer_class_name=AUTHORIZER)
+        create(cluster, acl("*"), acl("ord", resource_pattern_type=PREFIXED), *(acl(f"t{n}") for n in range(others)))
+        names = ["orders"] if pattern_type == LITERAL else ["*", "ord", "orders"]
+        request = DescribeAclsRequestData(ANY, "orders", pattern_type, None, None, ANY, ANY)
+
+        def work() -> None:
+            create(cluster, acl("orders"))
+            described = describe_acls(acls_to_describe(cluster.image, request), cluster.ctx().config, request)
+            assert sorted(each.resource_name for each in described.resources) == names
+            assert delete(cluster, one_filter("orders", pattern_type_filter=pattern_type)) == [(NONE, names)]
+            assert not acls_to_describe(cluster.image, request)
+
+        return steps_of(work)
+
+    assert cost(500) < 1.5 * cost(50)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
-from pykraft.controller.acls import check_describe_acls_body, describe_acls
+from pykraft.controller.acls import acls_to_describe, check_describe_acls_body, describe_acls
 from pykraft.controller.authorizer import AclOperation
 from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey
@@ -20,4 +20,4 @@ async def handle(context: ClientContext, request: DescribeAclsRequestData) -> De
         check_describe_acls_body(request, context.api_version)
     except ProtocolError as error:  # Kafka cannot parse a filter with unknown codes.
         raise NoResponseError(closes=True) from error
-    return describe_acls(context.image.acls.values(), context.services.config, request)
+    return describe_acls(acls_to_describe(context.image, request), context.services.config, request)

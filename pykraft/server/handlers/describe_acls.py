@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from pykraft.controller.acls import check_describe_acls_body, describe_acls
+from pykraft.controller.acls import acls_to_describe, check_describe_acls_body, describe_acls
 from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
@@ -23,5 +23,5 @@ from pykraft.server.worker_threads import LARGE_REQUESTS
     ApiKey.DESCRIBE_ACLS, place_error=top_level_error, check_body=check_describe_acls_body, needs=AclOperation.DESCRIBE
 )
 async def handle(context: RequestContext, request: DescribeAclsRequestData) -> DescribeAclsResponseData:
-    acls = await context.services.writer.read(lambda image: [*image.acls.values()])
+    acls = await context.services.writer.read(lambda image: acls_to_describe(image, request))
     return await LARGE_REQUESTS.run(partial(describe_acls, acls, context.services.config, request))
