@@ -6,7 +6,7 @@ import heapq
 import logging
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.common.spelling import nearest
 from pykraft.image.fast_forward import PartitionStep
@@ -65,6 +65,59 @@ class Selection(NamedTuple):
             and (self.broker in (None, change.broker) or change.is_broker_default)
             and self.config in (None, change.config)
         )
+
+
+class ChangedPartition(NamedTuple):
+    """A partition's change that is not put into words yet. A new topic's partitions are listed only on request."""
+
+    offset: int
+    time_ms: int
+    topic: str
+    number: int
+    before: PartitionRegistration | None
+    after: PartitionRegistration
+    is_listed: bool = True
+
+
+Candidate: TypeAlias = Change | ChangedPartition | EarlyChange
+"""A change that some selection shows, with all that `selected_change` needs to decide."""
+
+
+def candidates(source: StoredLog, window: Window) -> Iterator[Candidate]:
+    """Yield the changes for all selections at once, oldest first. Raises LogError, OSError.
+
+    `window` is a range of offsets that begins after the log's oldest snapshot.
+    """
+
+    def replayed() -> Iterator[Candidate]:
+        for entry in Playback(source, window, None, is_whole=False).entries():
+            if isinstance(entry, list):
+                for offset, time_ms, topic, number, before, after in entry:
+                    if offset >= window.first:
+                        yield ChangedPartition(offset, time_ms, topic.name, number, before, after)
+            elif entry.image.offset >= window.first:
+                found: list[Candidate] = [*_other_changes(entry), *_changed_partitions(entry, with_new_topics=True)]
+                yield from (each for each in found if each.offset >= window.first)
+
+    early = [each for each in early_changes(source.root) if window.first <= each.offset <= window.last]
+    return heapq.merge(early, replayed(), key=lambda each: each.offset) if early else replayed()
+
+
+def selected_change(candidate: Candidate, selection: Selection) -> Change | None:
+    """Return a candidate as `history` describes it, or None if it does not match `selection`."""
+    if isinstance(candidate, Change):
+        return candidate if selection.has(candidate) else None
+    if isinstance(candidate, EarlyChange):
+        return _early(candidate, selection, Window())
+    offset, time_ms, name, number, before, after, is_listed = candidate
+    topic, partition, broker, config = selection
+    if config is not None or topic not in (None, name) or partition not in (None, number):
+        return None
+    if not (is_listed or partition is not None if broker is None else _concerns(broker, before, after)):
+        return None
+    change = partition_change(name, number, before, after)
+    change.offset, change.timestamp_ms = offset, time_ms
+    return change
 
 
 def history(
@@ -208,7 +261,6 @@ class _Selector:
                     if change.broker in unseen_brokers and change.kind.startswith("broker-"):
                         _forget_previous_state(change)
                     if change.offset >= first:
-                        change.timestamp_ms = step.time_ms
                         yield change
             unseen_brokers.difference_update(step.delta.brokers)
 
@@ -268,24 +320,27 @@ def _selected_steps(steps: list[PartitionStep], selection: Selection, first: int
 
 
 def _selected(step: Step, selection: Selection) -> Iterator[Change]:
-    for change in changes(step):
-        if change.partition is None and selection.has(change):
-            change.offset = step.offset
+    yield from filter(selection.has, _other_changes(step))
+    with_new_topics = selection.partition is not None or selection.broker is not None
+    for each in _changed_partitions(step, with_new_topics=with_new_topics):
+        if change := selected_change(each, selection):
             yield change
-    topic, partition, broker, config = selection
-    if config is not None:
-        return
+
+
+def _other_changes(step: Step) -> Iterator[Change]:
+    for change in changes(step):
+        if change.partition is None:
+            change.offset, change.timestamp_ms = step.offset, step.time_ms
+            yield change
+
+
+def _changed_partitions(step: Step, *, with_new_topics: bool) -> Iterator[ChangedPartition]:
     for key, delta in step.delta.topics.items():
-        # The partitions of a new topic are listed only on request.
-        is_listed = delta.existed or partition is not None or broker is not None
-        if delta.removed is not None or not is_listed or (topic is not None and topic != delta.name):
-            continue
-        states = step.image.topics_by_id[key].partitions
-        for number, before in delta.partitions.items():
-            if partition in (None, number) and (broker is None or _concerns(broker, before, states[number])):
-                change = partition_change(delta.name, number, before, states[number])
-                change.offset = step.offset_of(key, number)
-                yield change
+        if delta.removed is None and (delta.existed or with_new_topics):
+            states = step.image.topics_by_id[key].partitions
+            for number, before in delta.partitions.items():
+                offset = step.offset_of(key, number)
+                yield ChangedPartition(offset, step.time_ms, delta.name, number, before, states[number], delta.existed)
 
 
 def _concerns(broker: int, before: PartitionRegistration | None, after: PartitionRegistration) -> bool:

@@ -14,12 +14,13 @@ from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, RUN_BATCHES_MAX, 
 from pykraft.log_tools.changes import Change
 from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.errors import PointError
-from pykraft.log_tools.history import Selection, history
+from pykraft.log_tools.history import Selection
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Replay, StoredLog
 from pykraft.log_tools.secrets import withheld, without_placeholders
 from pykraft.server.replay.addresses import Addresses
 from pykraft.server.replay.served_log import ServedLog
+from pykraft.server.replay.upcoming import Upcoming
 
 IDLE_BATCHES_MIN: Final = 8
 IDLE_BATCHES_MAX: Final = 32_768
@@ -76,11 +77,9 @@ class Cursor:
         continues = recorded.segments and (snapshot is None or recorded.gap_before(snapshot) is None)
         self._batches = recorded.batches(start=recorded.place_of(self.offset + 1)) if continues else iter(())
         self._next = self._take()
-        self._changes: Iterator[Change] = iter(())
-        self._next_change: Change | None = None
+        self._upcoming = Upcoming(recorded, Window(0, -1))  # Nothing reports the changes before the start.
         self._release_first(start)
-        self._changes = self._history(Selection())
-        self._next_change = next(self._changes, None)
+        self._upcoming = Upcoming(recorded, Window(self.offset + 1, self.last_offset))
 
     def _served(self, batch: Batch) -> Batch:
         batch = self._addresses.mapped(batch)
@@ -110,7 +109,8 @@ class Cursor:
     @property
     def next_change_offset(self) -> int:
         """The offset of the next metadata change to replay, or the replay's last offset if no change is left."""
-        return self.last_offset if self._next_change is None else self._next_change.offset
+        offset = self._upcoming.next_offset
+        return self.last_offset if offset is None else offset
 
     def release(self) -> Released:
         """Make the next recorded batch visible to brokers, or the whole transaction if the batch begins one."""
@@ -121,17 +121,15 @@ class Cursor:
                 delta.merge(changed)
             self.time_ms, self._next = logged.batch.header.max_timestamp_ms, self._take()
         self.log.append(batches)
-        changes = []
-        while self._next_change is not None and self._next_change.offset <= self.offset:
-            changes.append(self._next_change)
-            self._next_change = next(self._changes, None)
-        return Released(delta, changes)
+        return Released(delta, self._upcoming.take(self.offset))
 
     def skip_idle(self, before: int) -> None:
         """Advance over a long sequence of NoOpRecords below the offset `before`, copying them without decoding."""
         logged, size = self._next, NO_OP_BATCH_BYTES
+        if logged is None or logged.batch.values != [NO_OP_VALUE]:
+            return
         most = min(min(before, self.next_change_offset) - self.log.end_offset, IDLE_BATCHES_MAX)
-        if logged is None or most < IDLE_BATCHES_MIN or logged.batch.values != [NO_OP_VALUE]:
+        if most < IDLE_BATCHES_MIN:
             return
         runs, count = list[bytes](), 0
         with logged.path.open("rb", 0) as file:
@@ -169,19 +167,21 @@ class Cursor:
         change matches.
         """
         kinds: dict[str, None] = {}
-        changes = self._history(selection)
+        changes = iter(()) if self._next is None else self._upcoming.search(selection, self.offset + 1)
         for change in changes:
             if matches(change):
-                _require_subjects(selection, chain([change], changes))
+                if not self._has_subjects(selection):
+                    _require_subjects(selection, chain([change], changes))
                 return change.offset
             kinds[change.kind] = None
         others = f"; the changes of this subject have the kinds {', '.join(kinds)}" if kinds else ""
         raise PointError(f"no such change follows offset {self.offset}, so nothing was released{others}")
 
-    def _history(self, selection: Selection) -> Iterator[Change]:
-        if self._next is None:
-            return iter(())
-        return history(self._recorded, selection, Window(self.offset + 1, self.last_offset))
+    def _has_subjects(self, selection: Selection) -> bool:
+        """Return whether the selected partition and broker exist in the metadata that was released so far."""
+        topic = self.image.topics_by_name.get(selection.topic or "")
+        has_partition = selection.partition is None or (topic is not None and selection.partition in topic.partitions)
+        return has_partition and (selection.broker is None or selection.broker in self.image.brokers)
 
     def _take(self) -> LoggedBatch | None:
         """Read the next batch, unless the replay has ended."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
@@ -35,7 +36,8 @@ class ServedLog:
             with open(directory / checkpoint_name(snapshot), "xb", opener=open_private) as file:
                 file.writelines(_encoded(each, each.header.base_offset) for each in content)
         self._segment = directory / segment_name(self.start_offset)
-        self._append([])
+        self._file = open(self._segment, "ab", opener=open_private)  # noqa: SIM115 - closed with this object
+        weakref.finalize(self, self._file.close)
 
     @property
     def last_epoch(self) -> int:
@@ -65,8 +67,8 @@ class ServedLog:
         self._append([run])
 
     def _append(self, encoded: list[bytes]) -> None:
-        with open(self._segment, "ab", opener=open_private) as file:
-            file.writelines(encoded)
+        self._file.writelines(encoded)
+        self._file.flush()
 
     def read(self, offset: int, bytes_max: int) -> bytes:
         """Return the batches from the one that holds `offset`: at least one, otherwise at most `bytes_max`."""
