@@ -28,6 +28,26 @@ def detached(value: T) -> T:
     return copied
 
 
+def copied_image(image: MetadataImage, earlier: MetadataImage | None = None) -> MetadataImage:
+    """Copy an image that has no open transaction.
+
+    With `earlier`, the copy shares unchanged topics with that image, so records must not be applied to the copy.
+    """
+    copied = MetadataImage()
+    for name, value in vars(image).items():
+        if not name.startswith("_"):
+            setattr(copied, name, copy.copy(value))
+    copied.configs = {key: dict(values) for key, values in image.configs.items()}
+    copied.client_quotas = {key: dict(values) for key, values in image.client_quotas.items()}
+    known = {} if earlier is None else earlier.topics_by_id
+    for key, topic in image.topics_by_id.items():
+        same = known.get(key)
+        if same is None or same.partitions != topic.partitions:
+            same = TopicImage(topic.name, topic.id, dict(topic.partitions))
+        copied.topics_by_id[key] = copied.topics_by_name[topic.name] = same
+    return copied
+
+
 def without_topics(image: MetadataImage) -> MetadataImage:
     """Copy the metadata that ZooKeeper stores, except for topics and their configs, into a new image.
 
@@ -53,6 +73,8 @@ def _copied(value: Any, done: dict[int, tuple[object, object]]) -> Any:
     match value:
         case TopicImage():
             result: Any = TopicImage(value.name, value.id, dict(value.partitions))
+        case MetadataImage() if type(value) is MetadataImage and not value.in_transaction:
+            result = copied_image(value)
         case set():
             result = value.copy()
         case KeysView():

@@ -9,11 +9,11 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from pykraft.controller.secrets import HIDDEN
+from pykraft.image.detached import copied_image
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.completeness import note_early_records
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.json_text import json_text
-from pykraft.log_tools.keyframes import copied_image
 from pykraft.log_tools.reader import LoggedBatch, Progress, StoredLog, decoded
 from pykraft.log_tools.record_text import type_name
 from pykraft.log_tools.secrets import HIDDEN_BASE64, record_without_secrets

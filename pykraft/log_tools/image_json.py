@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from pykraft.image.metadata_image import MetadataImage
@@ -24,8 +25,12 @@ from pykraft.protocol.uuids import uuid_to_text
 Json = dict[str, Any]
 
 
-def image_to_json(image: MetadataImage) -> Json:
-    """Convert an image to JSON. All keys are strings, so that two images can be compared path by path."""
+def image_to_json(image: MetadataImage, of_topic: Callable[[TopicImage], object] | None = None) -> Json:
+    """Convert an image to JSON. All keys are strings, so that two images can be compared path by path.
+
+    `of_topic` converts each topic in the place of `topic_to_json`.
+    """
+    of_topic = of_topic or topic_to_json
     version = image.features.get(FEATURE_NAME)
     return {
         "offset": image.offset,
@@ -36,7 +41,7 @@ def image_to_json(image: MetadataImage) -> Json:
         "openTransaction": image.transaction_start_offset,
         "brokers": {str(key): broker_to_json(found) for key, found in sorted(image.brokers.items())},
         "controllers": {str(key): _controller(found) for key, found in sorted(image.controllers.items())},
-        "topics": {name: topic_to_json(found) for name, found in sorted(image.topics_by_name.items())},
+        "topics": {name: of_topic(found) for name, found in sorted(image.topics_by_name.items())},
         "configs": {
             _resource(resource.type, resource.name): dict(sorted(values.items()))
             for resource, values in sorted(image.configs.items())

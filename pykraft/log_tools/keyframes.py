@@ -10,14 +10,13 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
-from copy import copy
 from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.image.delta import MetadataDelta
+from pykraft.image.detached import copied_image
 from pykraft.image.difference import difference
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import TopicImage
 from pykraft.log.joined import Joined
 from pykraft.log_tools.playback import Entry, Playback, RecordPlayer, Step, Watch
 from pykraft.log_tools.points import Window
@@ -232,23 +231,3 @@ class _Player:
 def _kept_partitions(keyframes: list[_Keyframe]) -> int:
     topics = {id(topic): topic for keyframe in keyframes for topic in keyframe.image.topics_by_id.values()}
     return sum(len(topic.partitions) for topic in topics.values())
-
-
-def copied_image(image: MetadataImage, earlier: MetadataImage | None = None) -> MetadataImage:
-    """Copy an image that has no open transaction.
-
-    With `earlier`, the copy shares unchanged topics with that image, so records must not be applied to the copy.
-    """
-    copied = MetadataImage()
-    for name, value in vars(image).items():
-        if not name.startswith("_"):
-            setattr(copied, name, copy(value))
-    copied.configs = {key: dict(values) for key, values in image.configs.items()}
-    copied.client_quotas = {key: dict(values) for key, values in image.client_quotas.items()}
-    known = {} if earlier is None else earlier.topics_by_id
-    for key, topic in image.topics_by_id.items():
-        same = known.get(key)
-        if same is None or same.partitions != topic.partitions:
-            same = TopicImage(topic.name, topic.id, dict(topic.partitions))
-        copied.topics_by_id[key] = copied.topics_by_name[topic.name] = same
-    return copied

@@ -277,5 +277,5 @@ class ControllerThread:
 
     def _commit(self, image: MetadataImage, delta: MetadataDelta) -> None:
         if self.quorum is not None:
-            self.quorum.feed.commit(image, delta.brokers, is_active=self.node.writer.is_active)
-        self.state.timeline.commit(image)
+            self.quorum.feed.commit(image, delta, is_active=self.node.writer.is_active)
+        self.state.timeline.commit(image, delta)

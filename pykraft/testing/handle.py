@@ -549,7 +549,7 @@ class Handle(SetUpCalls):
                     thread.call(lambda node: node.writer.read(watched.evaluate))
             return watched.is_decided
 
-        with self._state.timeline.watching(watched.evaluate):
+        with self._state.timeline.watching(lambda image, delta: watched.evaluate(image)):
             watched.changes.wait_for(is_decided, timeout_s)
         return watched.result(timeout_s)
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from pykraft.faults.changes import Changes
 from pykraft.faults.errors import FaultError, not_a_broker
+from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration
 from pykraft.journal.journal import Journal
@@ -87,7 +88,7 @@ class Timeline:
         """For each name, the sequence number of the latest event that was discarded to stay within the limit."""
         self._history = history
         self._emit = emit
-        self._watchers: list[Callable[[MetadataImage], None]] = []
+        self._watchers: list[Callable[[MetadataImage, MetadataDelta], None]] = []
 
     def add(self, event: str, **fields: object) -> None:
         """Record an event."""
@@ -116,13 +117,13 @@ class Timeline:
             self.events.clear()
             self._last_dropped.clear()
 
-    def commit(self, image: MetadataImage) -> None:
-        """Call each watcher with a newly committed image. Runs in the controller's thread."""
+    def commit(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        """Call each watcher with a newly committed image and its changes. Runs in the controller's thread."""
         for watch in self._watchers.copy():
-            watch(image)
+            watch(image, delta)
 
     @contextmanager
-    def watching(self, watch: Callable[[MetadataImage], None]) -> Iterator[None]:
+    def watching(self, watch: Callable[[MetadataImage, MetadataDelta], None]) -> Iterator[None]:
         """Call `watch` after each commit until the end of the block, so that it misses no state."""
         self._watchers.append(watch)
         try:
@@ -148,23 +149,24 @@ class QuorumFeed:
         if event not in FROM_THE_LOG:
             self._timeline.add(event, **{"node_id": node_id, **fields})
 
-    def commit(self, image: MetadataImage, changed: dict[int, BrokerRegistration | None], *, is_active: bool) -> None:
+    def commit(self, image: MetadataImage, delta: MetadataDelta, *, is_active: bool) -> None:
         """Add events for the broker changes in a newly committed image to the quorum's timeline.
 
         Does nothing if a controller has already reported this offset, or for a standby until the active controller has
-        reported once. `changed` has the previous registration of each broker that this commit has changed.
+        reported once.
         """
         with self._history.lock:
             if image.offset <= self._offset or (self._brokers is None and not is_active):
                 return  # A standby begins by replaying what an earlier run has written.
             if self._brokers is None:
-                self._brokers = {key: each for key, each in (image.brokers | changed).items() if each is not None}
+                earlier = image.brokers | delta.brokers
+                self._brokers = {key: each for key, each in earlier.items() if each is not None}
             self._offset = image.offset
             if image.brokers != self._brokers:
                 before, self._brokers = self._brokers, dict(image.brokers)
                 for broker_id in before | image.brokers:
                     announce(self._timeline.add, broker_id, before.get(broker_id), image.brokers.get(broker_id))
-        self._timeline.commit(image)
+        self._timeline.commit(image, delta)
 
 
 class _Event(dict[str, object]):

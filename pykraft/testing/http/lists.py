@@ -70,6 +70,11 @@ def selector(arguments: Waiting, given: Given) -> Callable[[Iterable[Item]], lis
     return lambda items: [item for item in items if all(item[name] in values for name, values in wanted.items())]
 
 
+def encoded(item: object) -> msgspec.Raw:
+    """Encode a part of a large response in the route's worker thread, so that the event loop only joins the parts."""
+    return msgspec.Raw(msgspec.json.encode(item))
+
+
 async def until(probe: Callable[[], T], wait_s: float | None, accepts: Callable[[T], object] = bool) -> T:
     """Poll `probe` until `accepts(result)` is true or `wait_s` has passed, and return the last result.
 

@@ -3,27 +3,26 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Annotated, Any, Final, TypeVar, cast
+from typing import Annotated, Final, TypeVar, cast
 
 import msgspec
 
 from pykraft.faults.kinds import REQUESTS, match_from_text, value_from_text
 from pykraft.faults.requests import APIS
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.journal.request import Request
 from pykraft.journal.selection import ANY_ERROR
 from pykraft.journal.text import as_json
-from pykraft.log_tools.image_json import broker_to_json, image_to_json, topic_to_json
+from pykraft.log_tools.image_json import image_to_json, topic_to_json
 from pykraft.log_tools.secrets import json_without_secrets
 from pykraft.server.events import EVENTS
 from pykraft.testing.errors import IncompleteSearchError, WaitTimeoutError
 from pykraft.testing.handle import Handle
 from pykraft.testing.http import responses
-from pykraft.testing.http.lists import Item, Waiting, filters, selector
+from pykraft.testing.http.entities import BROKERS, TOPICS, list_entities
+from pykraft.testing.http.lists import Waiting, encoded, filters
 from pykraft.testing.http.responses import Json
 from pykraft.testing.http.routes import Arguments, Given, Routes, about
 from pykraft.testing.http.rules import ERRORS
@@ -99,14 +98,14 @@ def _latest(requests: Sequence[Request]) -> list[msgspec.Raw]:
 
     The size limit is needed because a single request can have thousands of partitions.
     """
-    encoded: list[msgspec.Raw] = []
+    shown: list[msgspec.Raw] = []
     size = 0
     for request in reversed(requests[-REQUESTS_SHOWN_MAX:]):
-        encoded.append(msgspec.Raw(msgspec.json.encode(as_json(request))))
-        size += len(encoded[-1])
+        shown.append(encoded(as_json(request)))
+        size += len(shown[-1])
         if size > SHOWN_BYTES_MAX:
             break
-    return encoded[::-1]
+    return shown[::-1]
 
 
 @OBSERVATIONS.add("GET /events", example={"event": "leader", "wait_s": 10}, needs_start=False)
@@ -130,54 +129,19 @@ def list_events(handle: Handle, arguments: EventFilters, given: Given) -> list[r
 @OBSERVATIONS.add("GET /brokers", example={"id": 2, "fenced": False, "wait_s": 10}, arguments=filters(responses.Broker))
 def list_brokers(handle: Handle, arguments: Waiting, given: Given) -> list[responses.Broker]:
     """List the registered brokers."""
-
-    def brokers(image: MetadataImage) -> list[Any]:
-        return [{"id": number, **broker_to_json(broker)} for number, broker in sorted(image.brokers.items())]
-
-    return _from_image(handle, brokers, brokers, arguments, given)
+    return list_entities(handle, BROKERS, arguments, given)
 
 
 @OBSERVATIONS.add("GET /topics", example={"name": "orders"}, arguments=filters(responses.Topic))
 def list_topics(handle: Handle, arguments: Waiting, given: Given) -> list[responses.Topic]:
     """List the topics with their partitions and configs."""
-
-    def every(image: MetadataImage) -> list[responses.Topic]:
-        return [topic_json(image, name) for name in sorted(image.topics_by_name)]
-
-    def named(image: MetadataImage) -> list[responses.Topic]:
-        return [topic_json(image, given["name"])] if given["name"] in image.topics_by_name else []
-
-    return _from_image(handle, named if "name" in given else every, every, arguments, given)
-
-
-def topic_json(image: MetadataImage, name: str) -> responses.Topic:
-    """Return a topic's partitions and configs as JSON, with secrets hidden."""
-    configs = dict(sorted(image.configs.get(ConfigResource(ResourceType.TOPIC, name), {}).items()))
-    shown = json_without_secrets(("configs", f"TOPIC/{name}"), configs)
-    return cast("responses.Topic", {"name": name, **topic_to_json(image.topics_by_name[name]), "configs": shown})
-
-
-def _from_image(
-    handle: Handle,
-    candidates: Callable[[MetadataImage], list[Item]],
-    every: Callable[[MetadataImage], list[Item]],
-    arguments: Waiting,
-    given: Given,
-) -> list[Item]:
-    select: Callable[[Iterable[Item]], list[Item]] = selector(arguments, given)
-
-    def enough(image: MetadataImage) -> list[Item]:
-        found = select(candidates(image))
-        return found if len(found) >= arguments.needed else []
-
-    if arguments.wait_s:
-        with suppress(WaitTimeoutError):
-            return handle.wait(enough, arguments.wait_s)
-    return list(arguments.require(select(handle.read(candidates)), lambda: handle.read(every)))
+    return list_entities(handle, TOPICS, arguments, given)
 
 
 @OBSERVATIONS.add("GET /image")
 def read_image(handle: Handle, arguments: Arguments) -> Annotated[Json, about("the metadata", {"offset": 9})]:
     """Return all committed metadata as `pykraft log image` prints it, with secrets hidden."""
-    shown: Json = json_without_secrets((), handle.read(image_to_json))
-    return shown
+    image = handle.read(lambda image: image)
+    # One call of the encoder for all topics would keep the controller's thread waiting.
+    shown = image_to_json(image, lambda topic: encoded(topic_to_json(topic)))
+    return cast("Json", json_without_secrets((), shown))
