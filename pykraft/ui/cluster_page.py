@@ -329,10 +329,13 @@ class ClusterPage:
 
 def _partitions(cluster: Cluster, address: ClusterAddress, kept: Kept) -> Iterator[Node]:
     part = address.topic.lower()
-    chosen = [each for each in cluster.health.partitions.unhealthy(cluster.image) if part in each.topic.lower()]
+    chosen = [
+        (example, sum(part in each.topic.lower() for each in members) if part else len(members))
+        for example, members in cluster.health.unhealthy(cluster.image)
+    ]
     counts = {
-        "behind": sum(bool(each.under_replicated) for each in chosen),
-        "leaderless": sum(bool(each.offline) for each in chosen),
+        "behind": sum(count for example, count in chosen if example.under_replicated),
+        "leaderless": sum(count for example, count in chosen if example.offline),
     }
     links = [
         e(

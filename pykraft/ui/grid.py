@@ -79,7 +79,7 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     state = {
         key: states.get(key) or broker_state(image.brokers.get(key)) for key in {*image.brokers, *+image.isr_counts}
     }
-    troubled = [each.state for each in health.partitions.unhealthy(image)]
+    troubled = [each.example.state for each in health.unhealthy(image)]
     lagging = {key for each in troubled for key in each.replicas if key not in each.isr + each.adding_replicas}
     calm = state.keys() - lagging - {key for key, event in health.brokers.events if event is Event.FLAPPING}
     brokers = tuple(sorted(state, key=lambda key: (state[key] == UNFENCED, key in calm, key)))
@@ -123,10 +123,9 @@ def _chosen(cluster: Cluster, address: Address) -> list[TopicImage]:
     topics, part = cluster.image.topics_by_name, address.topic.lower()
     names: Iterable[str] = topics
     if address.only:
-        unhealthy = cluster.health.partitions.unhealthy(cluster.image)
-        names = {
-            each.topic for each in unhealthy if (each.under_replicated if address.only == "behind" else each.offline)
-        }
+        groups = cluster.health.unhealthy(cluster.image)
+        matching = (each for one, each in groups if (one.under_replicated if address.only == "behind" else one.offline))
+        names = {each.topic for members in matching for each in members}
     return [topics[name] for name in sorted(names) if not part or part in name.lower()]
 
 

@@ -86,13 +86,13 @@ def _history(problem: Problem, address: ClusterAddress) -> Iterator[Node]:
 
 
 def _members(problem: Problem, address: ClusterAddress) -> Iterator[Node]:
-    topics = problem.topics()
-    for topic, numbers in topics[:TOPICS_MAX]:
+    topics, left = problem.topics(TOPICS_MAX)
+    for topic, numbers in topics:
         name = shortened(topic, NAME_MAX)
         if not 0 < len(numbers) <= PARTITIONS_MAX:
             yield e("a", e("bdi", f"{name} ({len(numbers):,})" if numbers else name), href=address.of_topic(topic))
             continue
         for number in numbers:
             yield e("a", e("bdi", f"{name}-{number}"), href=address.of_topic(topic, number))
-    if len(topics) > TOPICS_MAX:
-        yield f"and {counted(len(topics) - TOPICS_MAX, 'more topic')}"
+    if left:
+        yield f"and {counted(left, 'more topic')}"

@@ -1,11 +1,21 @@
 """Tests that the work of the log commands grows no faster than their job. They count calls, and time nothing."""
 
+from functools import partial
+from itertools import takewhile
+from random import Random
+
 import pytest
 
 from pykraft import open_log
 from pykraft.image.model import ResourceType
+from pykraft.log_tools.diagnosis.health import HealthTracker
+from pykraft.log_tools.diagnosis.quorum import QuorumView
+from pykraft.log_tools.diagnosis.report import diagnosis_of
+from pykraft.log_tools.keyframes import History
+from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
-from tests.log_tools.logs import Log, broker, change, config, topic, topic_id
+from tests.log_tools.logs import Log, broker, change, config, register, topic, topic_id
+from tests.support.profile import seeds
 from tests.support.work import steps_of
 
 pytestmark = pytest.mark.integration
@@ -50,3 +60,65 @@ def test_the_crashes_of_a_broker_that_leads_nothing_do_not_each_walk_all_partiti
         return steps_of(open_log(log.path).diagnose)
 
     assert cost(500) < 11 * cost(50)
+
+
+def diagnoses(path):
+    """Yield the tracker, the image and the time after each batch of a log."""
+    history, health = History(), []
+
+    def observe(number, entry, image):
+        if not health:
+            health.append(HealthTracker(history.first_image))
+        health[0].add(entry, image)
+
+    for step in takewhile(bool, history.read(StoredLog.at(path), None, observer=observe)):
+        if health:
+            yield health[0], step.image, step.time_ms
+
+
+def test_a_diagnosis_after_a_change_examines_only_what_the_change_has_touched(tmp_path):
+    def cost(topics):
+        log = Log(tmp_path / str(topics))
+        log.add(*(each for n in range(topics) for each in topic(f"t{n}", [1, 2, 3])))
+        log.add(*(change(f"t{n}", 0, isr=[1, 2]) for n in range(topics)))
+        log.add(change("t0", 0, isr=[1, 2, 3]))
+        log.add(*configured_topic("new", MIN_ISR))
+        return sum([steps_of(partial(diagnosis_of, *each, QuorumView())) for each in diagnoses(log.path)][-2:])
+
+    assert cost(500) < 1.1 * cost(50)
+
+
+def eventful(path, rng):
+    """Write a log in which every kind of change that a verdict depends on follows every other."""
+    log, names = Log(path, brokers=(1, 2, 3, 4)), []
+    for number in range(150):
+        name, key, ids = rng.choice(names or [None]), rng.randint(1, 4), rng.sample([1, 2, 3, 4], rng.randint(1, 3))
+        setting = rng.choice([(MIN_ISR, "2"), (MIN_ISR, "3"), ("unclean.leader.election.enable", "true")])
+        setting = setting[0], rng.choice([setting[1], None])
+        match rng.randrange(9) if names else 0:
+            case 0:
+                names.append(f"t{number}")
+                records = topic(names[-1], ids, ids)
+            case 1:
+                names.remove(name)
+                records = [RemoveTopicRecord(topic_id(name))]
+            case 2:
+                records = [config(ResourceType.TOPIC, name, *setting)]
+            case 3:
+                records = [config(ResourceType.BROKER, rng.choice(["", str(key)]), *setting)]
+            case 4:
+                records = [register(key, fenced=rng.random() < 0.3, rack=rng.choice("ab"))]
+            case _:
+                isr, adding = ids[: rng.randint(1, 3)], ids[-1:] * (rng.random() < 0.2)
+                leader = rng.choice([isr[0], isr[0], -1])
+                records = [change(name, key % 2, replicas=ids, isr=isr, leader=leader, adding_replicas=adding)]
+        log.add(*records, after_s=rng.choice([1, 20_000]))
+    return path
+
+
+@pytest.mark.parametrize("seed", seeds(3, nightly=50))
+def test_a_diagnosis_from_kept_verdicts_equals_a_new_one(tmp_path, seed):
+    for health, image, time_ms in diagnoses(eventful(tmp_path, Random(seed))):
+        kept, new = (diagnosis_of(each, image, time_ms, QuorumView()) for each in (health, health.copy()))
+        assert kept.findings(with_risks=True) == new.findings(with_risks=True)
+        assert kept._replace(problems=[]) == new._replace(problems=[])

@@ -156,13 +156,12 @@ def _assumption(found: Diagnosis) -> str:
 
 
 def _partitions(problem: Problem) -> str:
-    topics = problem.topics()
+    topics, left = problem.topics(TOPICS_SHOWN_MAX)
     names = [
         f"{topic}{'-' if numbers else ''}{','.join(map(str, numbers))}"
         if len(numbers) <= PARTITIONS_SHOWN_MAX
         else f"{topic} ({len(numbers)})"
-        for topic, numbers in topics[:TOPICS_SHOWN_MAX]
+        for topic, numbers in topics
     ]
-    left = len(topics) - len(names)
     options = "--json" if problem.kind.level == PROBLEM else "--json --risks"
     return " ".join(names) + (f" and {counted(left, 'more topic')} ({options} lists all)" if left else "")

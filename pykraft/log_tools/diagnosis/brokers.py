@@ -31,7 +31,7 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
             explanation = Explanation("shared-address", "{has} shared an address since {when}", cause, repair)
             yield explanation.of(*(Subject(since, broker=key) for key in brokers))
     offline = _offline_replicas(moment)
-    states = (each.state for each in moment.health.partitions.unhealthy(moment.image))
+    states = (each.example.state for each in moment.health.unhealthy(moment.image))
     out_of_sync = {key for state in states for key in state.replicas if key not in state.isr}
     together = _fenced_together(moment)
     yield from _common_causes(moment, together)
@@ -160,11 +160,11 @@ def _why_fenced(moment: Moment, broker: BrokerRegistration) -> tuple[str, str]:
 def _offline_replicas(moment: Moment) -> defaultdict[int, dict[Uuid, list[str]]]:
     """Return, by broker and directory, the replicas that are out of service since their directory is not online."""
     found = defaultdict[int, dict[Uuid, list[str]]](dict)
-    for topic, number, state, *_ in moment.health.partitions.unhealthy(moment.image):
-        for key, directory in zip(state.replicas, state.directories, strict=False):
+    for example, members in moment.health.unhealthy(moment.image):
+        for key, directory in zip(example.state.replicas, example.state.directories, strict=False):
             broker = moment.image.brokers.get(key)
             if broker is not None and not broker.has_online_directory(directory):
-                found[key].setdefault(directory, []).append(f"{topic}-{number}")
+                found[key].setdefault(directory, []).extend(f"{each.topic}-{each.number}" for each in members)
     return found
 
 

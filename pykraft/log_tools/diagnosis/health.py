@@ -2,26 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Hashable, Iterator, Sequence
 from copy import copy
-from typing import NamedTuple, TypeVar
+from itertools import chain
+from operator import attrgetter
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pykraft.controller.partition_change import active_brokers
+from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, ResourceType, ZkMigrationState
+from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.broker_health import BrokerHealth, BrokerTracker
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
-from pykraft.log_tools.diagnosis.partition_health import PartitionTracker
+from pykraft.log_tools.diagnosis.partition_health import PartitionHealth, PartitionTracker
 from pykraft.log_tools.diagnosis.problems import Mark, Subject
 from pykraft.log_tools.diagnosis.quorum_health import QuorumTracker
 from pykraft.log_tools.diagnosis.topic_health import TopicTracker
 from pykraft.log_tools.diagnosis.unproven_leaders import UnprovenLeaders
+from pykraft.log_tools.diagnosis.verdicts import Verdicts
 from pykraft.log_tools.partial_image import UNKNOWN, UNKNOWN_INCARNATION, PartialImage
 from pykraft.log_tools.playback import Entry, Step
 from pykraft.raft.voter_set import VoterSet
 
 T = TypeVar("T")
+
+_PLACEMENT: Final = attrgetter("leader", "replicas", "adding_replicas", "removing_replicas")
+_ROLES: Final = attrgetter("leader", "replicas", "isr", "adding_replicas", "directories")
+
+
+class Alike(NamedTuple):
+    """A group of unhealthy partitions, and one of them that stands for all."""
+
+    example: PartitionHealth
+    members: Collection[PartitionHealth]
 
 
 class HealthTracker:
@@ -35,6 +50,9 @@ class HealthTracker:
         """The cause that is reported for a problem that already exists in the first image."""
         self.partitions, self.brokers, self.quorum = PartitionTracker(static_min_isr), BrokerTracker(), QuorumTracker()
         self.topics, self.unproven = TopicTracker(), UnprovenLeaders()
+        self.problem_verdicts: Verdicts[PartitionKey, Any, Subject] = Verdicts()
+        self.risk_verdicts: Verdicts[str, Any, Sequence[int | None]] = Verdicts()
+        self._alike: Verdicts[PartitionKey, Hashable, PartitionHealth] = Verdicts()
         self.unread: range | None = None
         """The offsets before the first image that the log has records of, if not all of them could be tracked."""
         self._is_trimmed = image.offset >= 0
@@ -53,6 +71,8 @@ class HealthTracker:
         """Continue on a snapshot, after the records before it were tracked on the image `partial`."""
         self._set_voters(voters)
         self.partitions.resume(partial, snapshot)
+        for each in (self.problem_verdicts, self.risk_verdicts, self._alike):
+            each.clear()
 
     def _set_voters(self, voters: VoterSet | None) -> None:
         if voters is not None:
@@ -60,7 +80,7 @@ class HealthTracker:
 
     def copy(self) -> HealthTracker:
         """Return an independent copy of this tracker."""
-        other = copy(self)
+        other = _copied(self)
         other.partitions, other.brokers, other.quorum, other.topics = (
             _copied(self.partitions),
             _copied(self.brokers),
@@ -78,6 +98,7 @@ class HealthTracker:
 
     def add(self, entry: Entry, image: MetadataImage) -> None:
         """Track one replayed change, or a list of partition changes. `image` is the state afterwards."""
+        self._touch(entry, image)
         if isinstance(entry, list):
             self.partitions.add_steps(entry, image, self._drop)
             self.topics.add_steps(entry)
@@ -95,6 +116,38 @@ class HealthTracker:
         if entry.delta.configs or entry.delta.topics:
             self._add_topics(entry, mark)
             self.topics.add(entry)
+
+    def unhealthy(self, image: MetadataImage) -> list[Alike]:
+        """Return the unhealthy partitions, valid until the next change, in groups of like partitions.
+
+        The partitions of a group have the same leader, replicas, ISR, adding replicas and directories, and are alike in
+        being offline or under-replicated.
+        """
+
+        def examine(key: PartitionKey) -> Iterator[tuple[Hashable, PartitionHealth]]:
+            if (health := self.partitions.health_of(key, image)) is not None:
+                yield (_ROLES(health.state), bool(health.under_replicated), bool(health.offline)), health
+
+        groups = self._alike.groups(self.partitions.unhealthy_keys, examine, open_transaction_of(image))
+        return [Alike(next(iter(each.values())), each.values()) for each in groups.values()]
+
+    def _touch(self, entry: Entry, image: MetadataImage) -> None:
+        """Drop the verdicts that a change can affect. `topic_risks` itself notices what matters of a registration."""
+        of_partitions = self.problem_verdicts, self._alike
+        if isinstance(entry, list):
+            for each in of_partitions:
+                each.touch((topic.id, number) for _, _, topic, number, _, _ in entry)
+            self.risk_verdicts.touch(step[2].name for step in entry if _PLACEMENT(step[4]) != _PLACEMENT(step[5]))
+            return
+        delta = entry.delta
+        configured = [each.name for each in delta.configs if each.type == ResourceType.TOPIC]
+        self.risk_verdicts.touch(chain(configured, (each.name for each in delta.topics.values())))
+        if is_cluster_wide := bool(delta.features) or len(configured) < len(delta.configs):
+            self.risk_verdicts.clear()
+        for each in of_partitions:
+            if is_cluster_wide or delta.brokers:
+                each.clear()
+            each.touch(_touched_partitions(delta, configured, image))
 
     def _drop(self, key: int, mark: Mark) -> None:
         if not self._has_shared_address:  # Otherwise the follower is not to blame.
@@ -170,13 +223,18 @@ class Moment(NamedTuple):
     health: HealthTracker
     image: MetadataImage
     now_ms: int
-    topics: frozenset[str]
+    topics: Collection[str]
     brokers: frozenset[int]
 
     @property
     def undated(self) -> Mark:
         """A start marker for problems with an unknown start: the current offset, without a timestamp."""
         return Mark(self.image.offset, 0)
+
+    @property
+    def has_all_topics(self) -> bool:
+        """Whether every topic is being diagnosed."""
+        return len(self.topics) == len(self.image.topics_by_name)
 
     def registrations(self) -> Iterator[BrokerRegistration]:
         """Yield the brokers to examine, by id."""
@@ -185,6 +243,18 @@ class Moment(NamedTuple):
     def broker(self, key: int) -> Subject:
         """Return a broker as the subject of a finding that has no known start time."""
         return Subject(self.undated, broker=key)
+
+
+def open_transaction_of(image: MetadataImage) -> int | None:
+    """Return the offset of an image inside a transaction, whose changes have not touched any verdict yet; else None."""
+    return image.offset if image.in_transaction else None
+
+
+def _touched_partitions(delta: MetadataDelta, configured: list[str], image: MetadataImage) -> Iterator[PartitionKey]:
+    for topic_id, change in delta.topics.items():
+        yield from ((topic_id, number) for number in (change.removed or change).partitions)
+    for topic in filter(None, map(image.topics_by_name.get, configured)):
+        yield from ((topic.id, number) for number in topic.partitions)
 
 
 def _is_first_registration(before: BrokerRegistration, after: BrokerRegistration) -> bool:

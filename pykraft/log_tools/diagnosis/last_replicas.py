@@ -22,8 +22,10 @@ def precaution(moment: Moment) -> str:
 
 def _about_last_replicas(moment: Moment) -> str:
     last, suspects, emptied = set[int](), set[int](), set[int]()
-    for health in moment.health.partitions.unhealthy(moment.image):
-        if health.offline and len(health.state.replicas) != 1:  # An only replica harms no other.
+    for example, members in moment.health.unhealthy(moment.image):
+        if not example.offline or len(example.state.replicas) == 1:  # An only replica harms no other.
+            continue
+        for health in members:
             # Kafka elects the last known leader as soon as no eligible leader replica is left.
             electable = {*last_in_sync(health), *health.state.last_known_elr} - {UNKNOWN}
             last |= electable
@@ -61,7 +63,7 @@ def _about_stopped_replicas(moment: Moment) -> str:
 def _about_unproven_leaders(moment: Moment) -> str:
     """Name the brokers that have been down since a restart of their leader, whose disks the log does not identify."""
     brokers, stopped, leaders = moment.health.brokers.health, set[int](), set[int]()
-    for health in moment.health.partitions.unhealthy(moment.image):
+    for health, _ in moment.health.unhealthy(moment.image):
         if (leader := brokers.get(health.state.leader)) is not None and leader.directories_since is None:
             for key in health.state.replicas:
                 broker = moment.image.brokers.get(key)

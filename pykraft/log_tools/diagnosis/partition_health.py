@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
@@ -107,24 +107,28 @@ class PartitionTracker:
         self._recovered: dict[PartitionKey, tuple[int, PartitionRegistration]] = {}
         """The offset and state that `log recover` wrote, for each partition that no broker has led since."""
 
-    def unhealthy(self, image: MetadataImage) -> Iterator[PartitionHealth]:
-        """Yield the partitions that are offline, under-replicated, under min ISR or being reassigned."""
-        for key in self._under_replicated | self._conditions:
-            state, since = image.partition(*key), self._under_replicated.get(key)
-            offline, under_min_isr, reassigning, last_leader, _, emptied = self._conditions.get(key, _NONE)
-            if state is not None and (since or offline or under_min_isr or reassigning):
-                yield PartitionHealth(
-                    image.topics_by_id[key[0]].name,
-                    key[1],
-                    state,
-                    None if since is None else Mark(*since),
-                    offline,
-                    under_min_isr,
-                    reassigning,
-                    last_leader,
-                    _still_empty(emptied, image),
-                    self._earlier_states.get(key, ()),
-                )
+    def unhealthy_keys(self) -> Iterable[PartitionKey]:
+        """Return the partitions that may be unhealthy, about in the order in which they became so."""
+        return self._under_replicated | self._conditions
+
+    def health_of(self, key: PartitionKey, image: MetadataImage) -> PartitionHealth | None:
+        """Describe a partition that is offline, under-replicated, under min ISR or being reassigned; else None."""
+        state, since = image.partition(*key), self._under_replicated.get(key)
+        offline, under_min_isr, reassigning, last_leader, _, emptied = self._conditions.get(key, _NONE)
+        if state is None or not (since or offline or under_min_isr or reassigning):
+            return None
+        return PartitionHealth(
+            image.topics_by_id[key[0]].name,
+            key[1],
+            state,
+            None if since is None else Mark(*since),
+            offline,
+            under_min_isr,
+            reassigning,
+            last_leader,
+            _still_empty(emptied, image),
+            self._earlier_states.get(key, ()),
+        )
 
     def is_leader(self, broker_id: int, image: MetadataImage) -> bool:
         """Return whether a broker leads a partition. A replay does not keep the image's own counts up to date."""

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from itertools import count
 from typing import Final, Literal, NamedTuple
 
 from pykraft.common.wording import counted, listed
 from pykraft.image.model import ConfigResource, PartitionRegistration, ResourceType
+from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log_tools.changes import target_replicas
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
-from pykraft.log_tools.diagnosis.health import Moment
+from pykraft.log_tools.diagnosis.health import Moment, open_transaction_of
 from pykraft.log_tools.diagnosis.last_replicas import last_in_sync, may_run_empty, most_complete_first
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
 from pykraft.log_tools.diagnosis.partition_health import Departure, PartitionHealth
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS, allows_unclean_elections
 from pykraft.log_tools.diagnosis.topics import earlier_reduction
-from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, duration
+from pykraft.log_tools.formatting import DAY_MS, UNFENCED, broker_state, brokers_text, duration
 from pykraft.log_tools.partial_image import UNKNOWN
 
 _AFTER_A_LOSS: Final = "Check consumers for offset resets, and produce the lost messages again."
@@ -50,12 +52,35 @@ class _Family(NamedTuple):
     replicas: set[_Replica]
 
 
+class _Verdict(NamedTuple):
+    """A problem of a partition, which `explain(*facts)` describes. `change` is an earlier loss of replicas.
+
+    If `family` is set, it is a function that summarizes similar problems, the replicas concerned, and further facts.
+    """
+
+    explain: Callable[..., Explanation]
+    facts: tuple[Hashable, ...]
+    change: str | None = None
+    family: tuple[Callable[..., Explanation], _Replicas, tuple[Hashable, ...]] | None = None
+
+
+_Found = tuple[_Verdict, Subject]
+
+
 def partition_problems(moment: Moment) -> Iterable[Problem]:
     """Return the current problems and past outages of the partitions of the topics being diagnosed."""
-    builder, tracker = _Builder(moment), moment.health.partitions
-    for health in tracker.unhealthy(moment.image):
-        if health.topic in moment.topics:
-            builder.examine(health)
+    builder, examiner, tracker = _Builder(moment), _Examiner(moment), moment.health.partitions
+    premise = moment.now_ms // DAY_MS, open_transaction_of(moment.image)  # A time of another day has its date.
+    groups = moment.health.problem_verdicts.groups(tracker.unhealthy_keys, examiner.examine, premise)
+    if not moment.has_all_topics:
+        groups = {
+            verdict: {key: each for key, each in subjects.items() if each.topic in moment.topics}
+            for verdict, subjects in groups.items()
+        }
+    place = dict(zip(tracker.unhealthy_keys(), count())).__getitem__
+    present = (each for each in groups.items() if each[1])
+    for verdict, subjects in sorted(present, key=lambda each: min(map(place, each[1]))):
+        builder.add_all(verdict, subjects.values())
     for (_, number), (topic, elections, leader, in_sync) in tracker.unclean.items():
         is_enabled = allows_unclean_elections(moment.image, topic)
         builder.add(Subject(elections.last, topic, number), _unclean, leader, in_sync, elections.times, is_enabled)
@@ -76,12 +101,11 @@ def assumption(setting: MinIsr) -> str | None:
 
 class _Builder:
     def __init__(self, moment: Moment) -> None:
-        self._moment, self._image = moment, moment.image
+        self._moment = moment
         self._families: dict[tuple[Callable[..., Explanation], tuple[Hashable, ...]], _Family] = {}
         self._found: dict[Explanation, Problem] = {}
         self._by_facts: dict[Hashable, Problem] = {}
         self._after_reduction: set[Explanation] = set()
-        self._shared = {key: each for each in shared_addresses(moment.image) for key in each.brokers}
 
     def problems(self) -> list[Problem]:
         """Return the collected problems. Large groups that differ only in their brokers get a shared summary."""
@@ -99,47 +123,53 @@ class _Builder:
                 summaries |= dict.fromkeys(family.members, summary)
         return [problem._replace(summary=summaries.get(explanation)) for explanation, problem in self._found.items()]
 
-    def add(self, subject: Subject, explain: Callable[..., Explanation], *facts: Hashable) -> Explanation | None:
-        """Add a partition to the problem that `explain(*facts)` describes, and return that explanation.
+    def add(self, subject: Subject, explain: Callable[..., Explanation], *facts: Hashable) -> None:
+        """Add a partition to the problem that `explain(*facts)` describes, if its topic is being diagnosed."""
+        if subject.topic in self._moment.topics:
+            self.add_all(_verdict(self._moment, subject, explain, facts), [subject])
 
-        Returns None if the partition's topic is not being diagnosed.
-        """
-        if subject.topic not in self._moment.topics:
-            return None
-        change = earlier_reduction(self._moment, subject) if explain in _OUTAGES else None
-        problem = self._by_facts.get((explain, facts, change))
+    def add_all(self, verdict: _Verdict, subjects: Iterable[Subject]) -> None:
+        """Add partitions to the problem of a verdict, and that problem to its family."""
+        problem = self._by_facts.get(verdict[:3])
         if problem is None:
-            explanation = explain(*facts)
-            if change is not None:
-                explanation = explanation._replace(cause=f"{explanation.cause}; {change}")
+            explanation = verdict.explain(*verdict.facts)
+            if verdict.change is not None:
+                explanation = explanation._replace(cause=f"{explanation.cause}; {verdict.change}")
                 self._after_reduction.add(explanation)
-            problem = self._by_facts[explain, facts, change] = self._found.setdefault(explanation, explanation.of())
-        problem.subjects.append(subject)
-        return problem.explanation
-
-    def _add_to_family(
-        self, member: Explanation | None, summarize: Callable[..., Explanation], replicas: _Replicas, *facts: Hashable
-    ) -> None:
-        """Add a problem to the group of similar problems with the same `facts`.
-
-        If the group grows large, `summarize` builds a single explanation for it.
-        """
-        if member is not None and replicas:
+            problem = self._by_facts[verdict[:3]] = self._found.setdefault(explanation, explanation.of())
+        problem.subjects.extend(subjects)
+        if verdict.family is not None and verdict.family[1]:
+            summarize, replicas, facts = verdict.family
             family = self._families.setdefault((summarize, facts), _Family(set(), set()))
-            family.members.add(member)
+            family.members.add(problem.explanation)
             family.replicas.update(replicas)
 
-    def _add_lagging(
-        self, subject: Subject, explain: Callable[..., Explanation], replicas: _Replicas, *facts: Hashable
-    ) -> None:
-        """Add a problem about out-of-sync replicas, using `explain` also for the summary of similar problems."""
-        self._add_to_family(self.add(subject, explain, replicas, *facts), explain, replicas, *facts)
 
-    def examine(self, health: PartitionHealth) -> None:
-        """Add a problem for a partition's worst condition, and another if it is being reassigned."""
+def _verdict(
+    moment: Moment, subject: Subject, explain: Callable[..., Explanation], facts: tuple[Hashable, ...]
+) -> _Verdict:
+    return _Verdict(explain, facts, earlier_reduction(moment, subject) if explain in _OUTAGES else None)
+
+
+class _Examiner:
+    def __init__(self, moment: Moment) -> None:
+        self._moment, self._image = moment, moment.image
+        self._shared = {key: each for each in shared_addresses(moment.image) for key in each.brokers}
+
+    def _lagging(
+        self, subject: Subject, explain: Callable[..., Explanation], replicas: _Replicas, *facts: Hashable
+    ) -> _Found:
+        """Return a verdict about out-of-sync replicas, using `explain` also for the summary of similar problems."""
+        verdict = _verdict(self._moment, subject, explain, (replicas, *facts))
+        return _Verdict(*verdict[:3], (explain, replicas, facts)), subject
+
+    def examine(self, key: PartitionKey) -> Iterator[_Found]:
+        """Yield a verdict for a partition's worst condition, and another if it is being reassigned."""
+        if (health := self._moment.health.partitions.health_of(key, self._image)) is None:
+            return
         topic, number, state = health[:3]
         if health.offline:
-            self._examine_offline(health, health.offline)
+            yield self._examine_offline(health, health.offline)
         elif since := health.under_min_isr or health.under_replicated:
             missing = self._replicas(
                 health, [each for each in state.replicas if each not in state.isr + state.adding_replicas]
@@ -151,14 +181,14 @@ class _Builder:
                 replicas = len(state.isr) + len(missing)
                 too_few = replicas if replicas < settings.effective(topic, state, self._image) else None
                 facts = len(state.isr), configured, too_few, is_sure
-                self._add_lagging(Subject(since, topic, number), _under_min_isr, missing, *facts)
+                yield self._lagging(Subject(since, topic, number), _under_min_isr, missing, *facts)
             else:
-                self._add_lagging(Subject(since, topic, number), _under_replicated, missing)
+                yield self._lagging(Subject(since, topic, number), _under_replicated, missing)
         if health.reassigning:
             waiting = self._replicas(health, [each for each in target_replicas(state) if each not in state.isr])
-            self._add_lagging(Subject(health.reassigning, topic, number), _reassigning, waiting, bool(health.offline))
+            yield self._lagging(Subject(health.reassigning, topic, number), _reassigning, waiting, bool(health.offline))
 
-    def _examine_offline(self, health: PartitionHealth, since: Mark) -> None:
+    def _examine_offline(self, health: PartitionHealth, since: Mark) -> _Found:
         state, brokers = health.state, self._moment.health.brokers.health
         last = tuple(self._last_replica(key, health) for key in last_in_sync(health))
         others = []
@@ -167,8 +197,9 @@ class _Builder:
             obstacle = self._obstacle(key, state) or (f"{'back' if is_back else 'running'} but not in sync", "")
             others.append(_Replica(key, *obstacle))
         subject = Subject(since, health.topic, health.number)
-        added = self.add(subject, _offline, last, tuple(others), most_complete_first(self._moment, health))
-        self._add_to_family(added, _many_offline, last, bool(others))
+        facts = last, tuple(others), most_complete_first(self._moment, health)
+        verdict = _verdict(self._moment, subject, _offline, facts)
+        return verdict._replace(family=(_many_offline, last, (bool(others),))), subject
 
     def _last_replica(self, key: int, health: PartitionHealth) -> _Replica:
         if key in health.emptied:

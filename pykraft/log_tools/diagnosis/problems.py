@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
+from heapq import nsmallest
+from itertools import compress
+from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple
 
 import msgspec
@@ -191,11 +195,12 @@ class Problem(NamedTuple):
 
         The timestamp includes milliseconds, so that it can be passed to `--until` without cutting off the change.
         """
-        first = min(self.subjects, key=lambda each: each.since)
+        first = min(self.subjects, key=itemgetter(0))
         when = first.since.text(now_ms, with_ms=True)
         if len(self.subjects) == 1:
             return self._sentence(first.name, when)
-        name = counted(len({each[1:] for each in self.subjects}), first.noun)
+        distinct = self.subjects if first.partition is not None else {each[1:] for each in self.subjects}
+        name = counted(len(distinct), first.noun)
         if first.topic is None:
             name = f"{first.noun.capitalize()}s {listed(sorted(getattr(each, first.noun) for each in self.subjects))}"
         return self._sentence(name, when, is_plural=True)
@@ -222,13 +227,18 @@ class Problem(NamedTuple):
                 self.kind.level,
             )
 
-    def topics(self) -> list[tuple[str, list[int]]]:
-        """Return the affected partition ids grouped by topic, the topics with the fewest partitions first."""
-        found: dict[str, list[int]] = {}
-        for each in self.subjects:
-            if each.topic is not None:
-                found.setdefault(each.topic, []).extend([] if each.partition is None else [each.partition])
-        return sorted(((topic, sorted(each)) for topic, each in found.items()), key=lambda pair: (len(pair[1]), pair))
+    def topics(self, most: int) -> tuple[list[tuple[str, list[int]]], int]:
+        """Return up to `most` topics with their affected partition ids, the fewest first, and the number of others."""
+        names = [*map(attrgetter("topic"), self.subjects)]
+        counts = Counter(names if self.subjects[0].partition is not None else {*names})
+        del counts[None]
+        found: dict[str, list[int]] = {
+            name: [] for _, name in nsmallest(most, zip(counts.values(), counts, strict=True))
+        }
+        for _, name, number, _, _ in compress(self.subjects, map(found.__contains__, names)):
+            if name is not None and number is not None:
+                found[name].append(number)
+        return [(name, sorted(numbers)) for name, numbers in found.items()], len(counts) - len(found)
 
     def _sentence(self, name: str, when: str, *, is_plural: bool = False) -> str:
         verbs = {"has": "have", "is": "are"} if is_plural else {"has": "has", "is": "is"}

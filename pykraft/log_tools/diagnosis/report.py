@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Final, NamedTuple
 
 from pykraft.common.wording import counted, some
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER
 from pykraft.log_tools.completeness import beginning, note_early_records
 from pykraft.log_tools.diagnosis.brokers import broker_problems
 from pykraft.log_tools.diagnosis.health import HealthTracker, Moment
@@ -17,7 +16,13 @@ from pykraft.log_tools.diagnosis.partitions import assumption, partition_problem
 from pykraft.log_tools.diagnosis.problems import KINDS, PROBLEM, Explanation, Finding, Problem
 from pykraft.log_tools.diagnosis.proven import proven_outages, proven_problems
 from pykraft.log_tools.diagnosis.quorum import QuorumView, known_voters, quorum_problems
-from pykraft.log_tools.diagnosis.risks import broker_risks, cluster_risks, open_transaction, topic_risks
+from pykraft.log_tools.diagnosis.risks import (
+    assumed_min_isr,
+    broker_risks,
+    cluster_risks,
+    open_transaction,
+    topic_risks,
+)
 from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
 from pykraft.log_tools.diagnosis.topics import topic_changes
 from pykraft.log_tools.diagnosis.tracking import Tracking
@@ -242,21 +247,22 @@ def diagnosis_of(
     If the topic filter `is_chosen` is given, examine only the matching topics, their brokers, and the quorum's
     problems.
     """
-    topics, brokers = frozenset(filter(is_chosen, image.topics_by_name)), frozenset(image.brokers)
-    chosen = [image.topics_by_name[name].partitions for name in topics]
+    topics: Collection[str] = image.topics_by_name
+    brokers, partitions = frozenset(image.brokers), image.partition_count
     if is_chosen is not None:
-        brokers &= {each for states in chosen for state in states.values() for each in state.replicas}
+        topics = frozenset(filter(is_chosen, topics))
+        states = [state for name in topics for state in image.topics_by_name[name].partitions.values()]
+        brokers, partitions = brokers & {each for state in states for each in state.replicas}, len(states)
     moment = Moment(health, image, now_ms, topics, brokers)
     problems = [*partition_problems(moment), *broker_problems(moment), *broker_risks(moment), *topic_risks(moment)]
     problems += topic_changes(moment)
     problems += [each for each in quorum_problems(moment, view) if is_chosen is None or each.kind.level == PROBLEM]
     problems += cluster_risks(moment, known_voters(moment, view)) if is_chosen is None else ()
-    settings = (health.partitions.min_isr.configured(name, NO_LEADER, image) for name in topics)
     beside = [
         name for name, each in (("quorum-state", view.state), ("DescribeQuorum", view.described)) if each is not None
     ]
     checked = (
-        f"the leaders, ISRs, placement and configs of {counted(sum(map(len, chosen)), 'partition')}; earlier changes of"
+        f"the leaders, ISRs, placement and configs of {counted(partitions, 'partition')}; earlier changes of"
         f" their topics; the sessions, log directories, listeners and releases of"
         f" {counted(len(brokers), 'broker')}; the quorum's {' and '.join(['elections', *beside])}"
     )
@@ -266,7 +272,8 @@ def diagnosis_of(
             ". If consumer groups hang, lower offsets.topic.replication.factor: __consumer_offsets does not exist,"
             f" and by default needs {_OFFSETS_REPLICAS} brokers"
         )
-    assumed = next(filter(None, map(assumption, settings)), None)
+    setting = assumed_min_isr(moment)
+    assumed = None if setting is None else assumption(setting)
     return Diagnosis(
         image.offset, now_ms, _sorted(problems), assumed, checked, unchecked, precaution=precaution(moment)
     ).with_doubts(*_doubts(moment))

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from enum import Enum, auto
 from typing import Final
 
 from pykraft.common.java.text import is_true
@@ -12,8 +13,8 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, ResourceType, ZkMigrationState
 from pykraft.log_tools.changes import broker_of
 from pykraft.log_tools.diagnosis.addresses import is_loopback
-from pykraft.log_tools.diagnosis.health import Moment
-from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
+from pykraft.log_tools.diagnosis.health import Moment, open_transaction_of
+from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.diagnosis.releases import release_risks
 from pykraft.log_tools.formatting import brokers_text
@@ -181,43 +182,69 @@ def _throttled_brokers(moment: Moment) -> list[Subject]:
     ]
 
 
-def topic_risks(moment: Moment) -> Iterator[Problem]:
-    """Yield the risks in the replica placement and configs of the topics being diagnosed."""
+class _Fact(Enum):
+    """What a topic's placement and configs can show."""
+
+    ONE_RACK = auto()
+    TOO_FEW = auto()
+    NO_SPARE = auto()
+    SINGLE = auto()
+    UNCLEAN = auto()
+    THROTTLED = auto()
+    MOVING = auto()
+    ASSUMED_MIN_ISR = auto()
+
+
+def _topic_facts(moment: Moment) -> Mapping[_Fact, Mapping[str, Sequence[int | None]]]:
+    """Return the topics that each fact holds for, with the partitions concerned, or with None for the whole topic."""
     image, settings = moment.image, moment.health.partitions.min_isr
     racks = {key: each.rack for key, each in image.brokers.items() if each.rack}
     has_racks = len({*racks.values()}) > 1
-    one_rack, too_few, no_spare, single, unclean, throttled = (list[Subject]() for _ in range(6))
-    is_any_moving = False
-    for name, topic in image.topics_by_name.items():
-        is_moving = any(state.adding_replicas or state.removing_replicas for state in topic.partitions.values())
-        is_any_moving |= is_moving
-        if name not in moment.topics:
-            continue
-        topic_subject, assignments = (
-            Subject(moment.undated, name),
-            {state.replicas for state in topic.partitions.values()},
-        )
+
+    def examine(name: str) -> Iterator[tuple[_Fact, Sequence[int | None]]]:
+        if (topic := image.topics_by_name.get(name)) is None:
+            return
+        states = topic.partitions.values()
+        is_moving = any(state.adding_replicas or state.removing_replicas for state in states)
+        assignments = {state.replicas for state in states}
         fewest = min(map(len, assignments), default=0)
-        min_isr = settings.configured(name, NO_LEADER, image).value
-        if 1 < fewest <= min_isr:
-            no_spare.append(topic_subject)
-        if fewest < min_isr and any(
-            settings.effective(name, each, image) < min_isr for each in topic.partitions.values()
-        ):
-            too_few.append(topic_subject)
-        if fewest == 1 and name in _COORDINATOR_TOPICS and len(image.brokers) > 2:
-            single.append(topic_subject)
-        if allows_unclean_elections(image, name):
-            unclean.append(topic_subject)
-        if not is_moving and any(image.topic_configs(name).get(each) for each in THROTTLED_REPLICAS):
-            throttled.append(topic_subject)
+        min_isr, is_assumed = settings.configured(name, NO_LEADER, image)
+        facts = (
+            (_Fact.MOVING, is_moving),
+            (_Fact.ASSUMED_MIN_ISR, is_assumed),
+            (_Fact.NO_SPARE, 1 < fewest <= min_isr),
+            (
+                _Fact.TOO_FEW,
+                fewest < min_isr and any(settings.effective(name, each, image) < min_isr for each in states),
+            ),
+            (_Fact.SINGLE, fewest == 1 and name in _COORDINATOR_TOPICS and len(image.brokers) > 2),
+            (_Fact.UNCLEAN, allows_unclean_elections(image, name)),
+            (_Fact.THROTTLED, not is_moving and any(map(image.topic_configs(name).get, THROTTLED_REPLICAS))),
+        )
+        yield from ((fact, (None,)) for fact, holds in facts if holds)
         if has_racks and (bad := {replicas for replicas in assignments if _share_a_rack(replicas, racks)}):
-            one_rack += [
-                Subject(moment.undated, name, number)
-                for number, state in topic.partitions.items()
-                if state.replicas in bad
-            ]
-    limited = [] if is_any_moving else _throttled_brokers(moment)
+            yield _Fact.ONE_RACK, [number for number, state in topic.partitions.items() if state.replicas in bad]
+
+    brokers = [(key, each.rack, each.features) for key, each in image.brokers.items()]
+    premise = (*brokers, open_transaction_of(image))
+    return moment.health.risk_verdicts.groups(image.topics_by_name.keys, examine, premise)
+
+
+def assumed_min_isr(moment: Moment) -> MinIsr | None:
+    """Return the min.insync.replicas that is assumed for some topic being diagnosed, if the log lacks one."""
+    names = (name for name in _topic_facts(moment).get(_Fact.ASSUMED_MIN_ISR, ()) if name in moment.topics)
+    return next((moment.health.partitions.min_isr.configured(name, NO_LEADER, moment.image) for name in names), None)
+
+
+def topic_risks(moment: Moment) -> Iterator[Problem]:
+    """Yield the risks in the replica placement and configs of the topics being diagnosed."""
+    facts, undated = _topic_facts(moment), moment.undated
+
+    def having(fact: _Fact) -> list[Subject]:
+        found = facts.get(fact, {}).items()
+        return [Subject(undated, name, each) for name, numbers in found if name in moment.topics for each in numbers]
+
+    limited = [] if _Fact.MOVING in facts else _throttled_brokers(moment)
     throttle = Explanation(
         "leftover-throttle",
         "{has} a replication throttle without a reassignment",
@@ -230,32 +257,32 @@ def topic_risks(moment: Moment) -> Iterator[Problem]:
             "{has} all replicas in one rack",
             "the cluster has several",
             "Reassign a replica to another rack.",
-        ).of(*one_rack),
+        ).of(*having(_Fact.ONE_RACK)),
         Explanation(
             "too-few-replicas",
             f"{{has}} fewer replicas than {MIN_ISR}",
             "brokers from Kafka 3.7 on then acknowledge writes with acks=all with those fewer copies",
             "Add replicas.",
-        ).of(*too_few),
+        ).of(*having(_Fact.TOO_FEW)),
         Explanation(
             "no-spare-replica",
             "{has} no spare replica",
             f"the replication factor is not above {MIN_ISR}, so each restart of a broker stops writes with acks=all",
             "Add a replica.",
-        ).of(*no_spare),
+        ).of(*having(_Fact.NO_SPARE)),
         Explanation(
             "no-spare-replica",
             "{has} only one replica",
             "each restart of a broker stops the groups or transactions that it coordinates",
             "Add replicas.",
-        ).of(*single),
+        ).of(*having(_Fact.SINGLE)),
         Explanation(
             "unclean-election-enabled",
             "can lose acknowledged messages",
             f"{_UNCLEAN} is true",
             "Delete that config if it is left from an incident.",
-        ).of(*unclean),
-        throttle.of(*throttled),
+        ).of(*having(_Fact.UNCLEAN)),
+        throttle.of(*having(_Fact.THROTTLED)),
         throttle.of(*limited),
     )
     yield from (each for each in problems if each.subjects)
