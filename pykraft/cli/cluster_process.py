@@ -21,7 +21,6 @@ from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.testing.cluster_handle import Cluster, faults_of
-from pykraft.testing.cluster_layout import first_controller_id
 from pykraft.testing.cluster_topics import StartTopic
 
 CHECK_INTERVAL_S: Final = 1.0
@@ -56,12 +55,15 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cl
         if options.ui is None:
             await run(emit)
         else:
-            from pykraft.ui.page_process import Shown, run_with_pages
+            from pykraft.ui.page_process import run_with_pages
 
-            broker_ids = options.shape.brokers if options.shape else options.broker_ids or ()
-            shown = Shown("pykraft", directory / str(first_controller_id(broker_ids)))
             await run_with_pages(
-                shown, options.ui, journal, run, emit, lambda: faults_of(started[0]).clients_view() if started else None
+                "pykraft",
+                options.ui,
+                journal,
+                run,
+                emit,
+                lambda: faults_of(started[0]).clients_view() if started else None,
             )
 
 

@@ -266,10 +266,9 @@ async def _serve(options: argparse.Namespace, config: ControllerConfig, settings
         if options.ui is None:
             await run_node_with(emit)
             return
-        from pykraft.ui.page_process import Shown, run_with_pages
+        from pykraft.ui.page_process import run_with_pages
 
-        shown = Shown(f"controller {config.node_id}", nodes[0][0].data_directory)
-        await run_with_pages(shown, options.ui, journal, run_node_with, emit)
+        await run_with_pages("pykraft", options.ui, journal, run_node_with, emit)
 
 
 async def _run_nodes(
@@ -279,7 +278,7 @@ async def _run_nodes(
     emit: Emit,
     on_start: Callable[[Node], None] = lambda node: None,
 ) -> None:
-    """Run nodes with fault rules and a journal. `on_start` gets the first node after each of its starts."""
+    """Run nodes with fault rules and a journal. `on_start` gets each node after each of its starts."""
     settings, config = nodes[0]
     if options.control is None and options.controllers is None:
         from pykraft.server.gated_node import run_gated_node
@@ -291,15 +290,11 @@ async def _run_nodes(
     from pykraft.testing.http.serve import ControlSettings, serve_handle
     from pykraft.testing.quorum_handle import Quorum
 
-    def on_first_start(node: Node) -> None:
-        if node.services.config.node_id == config.node_id:
-            on_start(node)
-
     def make(emit: Emit) -> Controller | Quorum:
         if options.controllers is None:
             return Controller(settings, config, journal=journal, emit=emit, on_start=on_start)
         voters = config.properties["controller.quorum.voters"]
-        return Quorum.of(nodes, journal=journal, emit=with_ready(emit, voters=voters), on_start=on_first_start)
+        return Quorum.of(nodes, journal=journal, emit=with_ready(emit, voters=voters), on_start=on_start)
 
     token = read_token(options.control_token) or options.token_variable
     control = options.control and ControlSettings(options.control.host, options.control.port, token)

@@ -64,6 +64,19 @@ def concerns(request: Request, topic: str, partition: int | None) -> bool:
     return False
 
 
+def named_partitions(request: Request) -> dict[str | bytes, list[int]]:
+    """Return the partition indexes that a request names, by topic name or id. Raises ProtocolError.
+
+    The result is empty for a request about all topics, and for an API that a rule cannot select by topic.
+    """
+    found: dict[str | bytes, list[int]] = {}
+    for entry in filter(None, _topics(request)) if request.header.request_api_key in WITH_TOPICS else ():
+        names = (getattr(entry, name, None) for name in ("name", "topic", "topic_id"))
+        has_partitions = request.header.request_api_key in WITH_PARTITIONS
+        found[next(filter(None, names), entry)] = (has_partitions and _indexes(entry)) or []
+    return found
+
+
 def _topics(request: Request) -> Iterator[Any]:
     """Yield each topic entry of a request, as a struct or a name. Yield None if all topics are requested."""
     message, key = request.message, request.header.request_api_key

@@ -66,8 +66,11 @@ def _name(request: Request) -> str:
         return host
     if follower := _FETCHER.fullmatch(request.client_id or ""):
         return f"broker {follower[1]}"
-    broker = None if is_at_broker(request) else request.broker
-    broker = broker_of(request.client_id) if broker is None else broker  # An anonymous Fetch names no broker.
+    if is_at_broker(request):  # Only toward a controller is a broker's client id its node id.
+        return request.client_id or host
+    broker = (
+        broker_of(request.client_id) if request.broker is None else request.broker
+    )  # An anonymous Fetch names no broker.
     return (request.client_id or host) if broker is None else f"broker {broker}"
 
 

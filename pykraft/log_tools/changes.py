@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import compress
 from operator import attrgetter
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 
@@ -77,16 +77,13 @@ def changes(step: Step) -> Iterator[Change]:
             yield Change("controller-election", f"Controller {leader} leads, epoch {step.image.epoch}", new=leader)
     elif step.voters is not None:
         yield Change("voters", f"Voters: {IDS[(*step.voters.ids,)]}", new=[*step.voters.ids])
-    for subject in _changed_subjects(step.delta):
-        if subject.find is _topics:
+    # The migration state NONE is false, although a delta with it has a change.
+    is_migration_step = step.delta.zk_migration_state is not None
+    for find in _FINDERS.values() if is_migration_step else compress(_FINDERS.values(), _VALUES(step.delta)):
+        if find is _topics:
             yield from _topics(step.delta, step.image, may_lack_partitions=step.may_lack_partitions)
         else:
-            yield from subject.find(step.delta, step.image)
-
-
-def _changed_subjects(delta: MetadataDelta) -> Iterable[Subject]:
-    # The migration state NONE is false, although a delta with it has a change.
-    return compress(SUBJECTS, _VALUES(delta)) if delta.zk_migration_state is None else SUBJECTS
+            yield from find(step.delta, step.image)
 
 
 def consequences(found: Iterable[Change]) -> Iterator[Change]:
@@ -406,39 +403,18 @@ def _producer_ids(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change
         yield Change("producer-ids", text, broker=found.broker_id)
 
 
-class Subject(NamedTuple):
-    """A category of metadata: its `field` in MetadataDelta, and functions that describe and count its changes."""
-
-    title: str
-    field: str
-    find: Callable[[MetadataDelta, MetadataImage], Iterator[Change]]
-    number: Callable[[MetadataDelta, MetadataImage], int]
-
-
-def _count_migration(delta: MetadataDelta, image: MetadataImage) -> int:
-    return delta.zk_migration_state not in (None, image.zk_migration_state)
-
-
-def _count_topics(delta: MetadataDelta, image: MetadataImage) -> int:
-    return sum(len(each.partitions) if each.existed and each.removed is None else 1 for each in delta.topics.values())
-
-
-def _count_configs(delta: MetadataDelta, image: MetadataImage) -> int:
-    return sum(not _went_with_topic(resource, image) for resource in delta.configs)
-
-
-SUBJECTS: Final = (
-    Subject("Migration", "zk_migration_state", _migration, _count_migration),
-    Subject("Brokers", "brokers", _brokers, lambda delta, image: len(delta.brokers)),
-    Subject("Features", "features", _features, lambda delta, image: len(delta.features)),
-    Subject("Topics and partitions", "topics", _topics, _count_topics),
-    Subject("Configs", "configs", _configs, _count_configs),
-    Subject("Quotas", "client_quotas", _quotas, lambda delta, image: len(delta.client_quotas)),
-    Subject("ACLs", "acls", _acls, lambda delta, image: len(delta.acls)),
-    Subject("Credentials", "scram", _credentials, lambda delta, image: len(delta.scram)),
-    Subject("Delegation tokens", "delegation_tokens", _tokens, lambda delta, image: len(delta.delegation_tokens)),
-    Subject("Producer ids", "producer_ids", _producer_ids, lambda delta, image: delta.producer_ids is not None),
-    Subject("Controllers", "controllers", _controllers, lambda delta, image: len(delta.controllers)),
-)
-"""All categories of metadata, the most important first."""
-_VALUES: Final = attrgetter(*(subject.field for subject in SUBJECTS))
+_FINDERS: Final[dict[str, Callable[[MetadataDelta, MetadataImage], Iterator[Change]]]] = {
+    "zk_migration_state": _migration,
+    "brokers": _brokers,
+    "features": _features,
+    "topics": _topics,
+    "configs": _configs,
+    "client_quotas": _quotas,
+    "acls": _acls,
+    "scram": _credentials,
+    "delegation_tokens": _tokens,
+    "producer_ids": _producer_ids,
+    "controllers": _controllers,
+}
+"""The function that describes the changes in each field of MetadataDelta, the most important first."""
+_VALUES: Final = attrgetter(*_FINDERS)

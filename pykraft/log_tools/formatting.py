@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Final
 
 from pykraft.common.wording import inflected, listed
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType
+from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.controller.scram import ScramMechanism
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.image.model import Acl, BrokerRegistration, ConfigResource, QuotaEntity, ResourceType
@@ -92,7 +92,8 @@ def entity_text(entity: QuotaEntity) -> str:
 
 def acl_text(acl: Acl) -> str:
     """An ACL in words, such as `User:alice allow read, topic orders`."""
-    resource = f"{code_text(AclResourceType, acl.resource_type)} {acl.resource_name}"
+    prefix = " prefix" if acl.pattern_type == PatternType.PREFIXED else ""
+    resource = f"{code_text(AclResourceType, acl.resource_type)}{prefix} {acl.resource_name}"
     what = f"{code_text(AclPermission, acl.permission_type)} {code_text(AclOperation, acl.operation)}"
     host = "" if acl.host == "*" else f" from {acl.host}"
     return f"{acl.principal} {what}, {resource}{host}"

@@ -62,6 +62,7 @@ class History:
 
     def __init__(self) -> None:
         self.first_voters: VoterSet | None = None
+        self._first_offsets = array("q")
         self._offsets = array("q")
         self._times = array("q")
         self._keyframes: list[_Keyframe] = []
@@ -80,8 +81,11 @@ class History:
         return self._offsets[number]
 
     def number_at(self, offset: int) -> int:
-        """Return the index of the last replay step (batch or transaction) at or before `offset`, or 0 if none is."""
-        return max(0, bisect_right(self._offsets, offset, hi=len(self)) - 1)
+        """Return the index of the replay step (batch or transaction) that has `offset`, or else of the one before it.
+
+        The result is 0 for an offset before the first step.
+        """
+        return max(0, bisect_right(self._first_offsets, offset, hi=len(self)) - 1)
 
     @property
     def first_image(self) -> MetadataImage:
@@ -114,7 +118,8 @@ class History:
         Yields None whenever the end is reached, then continues with new records. `as_series` groups consecutive
         partition changes, which is faster. Raises LogError, OSError.
         """
-        self._log = log
+        self.log = log
+        """The log with the segments that it had at the latest look."""
         begin = BatchLocation(log.segments[0], 0, log.start_offset) if log.segments else None
         start = Playback(log, Window(), None, is_whole=True)
         if log.has_records_up_to(start.image.offset):
@@ -122,8 +127,10 @@ class History:
         self._keyframes, self.first_voters = [_Keyframe(-1, start.image, begin)], start.voters
         player = _Player(self._keyframes[0], observer, watch)
         while True:
-            for step in player.play(self._log, progress, is_live=True, as_series=as_series):
+            for step in player.play(self.log, progress, is_live=True, as_series=as_series):
                 marks = step.steps if isinstance(step, Series) else [(step.offset, step.time_ms)]
+                firsts = [each[0] for each in marks] if isinstance(step, Series) else [player.first_offset]
+                self._first_offsets.extend(firsts)
                 self._offsets.extend([each[0] for each in marks])
                 self._times.extend([each[1] for each in marks])
                 yield step
@@ -131,7 +138,7 @@ class History:
                 if step.image.offset - last >= self._interval and not step.image.in_transaction:
                     self._keep(step.image, player.place)
             yield None
-            self._log = log.reopened()  # it may have another segment
+            self.log = log.reopened()  # it may have another segment
 
     def _keep(self, image: MetadataImage, place: BatchLocation | None) -> None:
         """Save a copy of the image as a keyframe. Over the memory limit, discard every second keyframe."""
@@ -158,17 +165,20 @@ class History:
             return
         keyframes = self._keyframes
         player = _Player(keyframes[bisect_left(keyframes, first, key=lambda each: each.number) - 1], observer)
-        for step in player.play(self._log):
+        for step in player.play(self.log):
             assert isinstance(step, Step)
             if step.number >= first:
                 yield step
             if step.number >= last:
                 return
 
-    def between(self, first: int, last: int) -> Step:
-        """Return one step that combines all changes after step `first` through `last`. Raises LogError, OSError."""
+    def between(self, first: int, last: int) -> tuple[Step, Step]:
+        """Return step `first`, and one step that combines all later changes through `last`.
+
+        Raises LogError, OSError.
+        """
         [before], [after] = self.steps(first, first), self.steps(last, last)
-        return after._replace(delta=difference(before.image, after.image), election=None, voters=None)
+        return before, after._replace(delta=difference(before.image, after.image), election=None, voters=None)
 
 
 class _Player:
@@ -181,6 +191,8 @@ class _Player:
         self._number = start.number
         self.place = start.place
         """The position of the next batch to replay."""
+        self.first_offset = -1
+        """The offset at which the latest step begins."""
 
     def play(
         self, log: StoredLog, progress: Progress | None = None, *, is_live: bool = False, as_series: bool = False
@@ -200,6 +212,8 @@ class _Player:
     def _batch(self, logged: LoggedBatch) -> Step | None:
         self.place, header, image = logged.end, logged.batch.header, self._records.image
         total, last = MetadataDelta(), None
+        begun = image.transaction_start_offset
+        self.first_offset = header.base_offset if begun is None else begun
         for last in self._records.play(logged, total=total):
             self._observer(self._number + 1, last, image)
         if last is None:
@@ -210,6 +224,7 @@ class _Player:
     def _series(self, logged: LoggedBatch) -> Iterator[Step | Series]:
         """Replay consecutive single-record batches that the reader has joined into one."""
         image = self._records.image
+        begun = image.transaction_start_offset
         for entry in self._records.play(logged, total=MetadataDelta()):
             self._observer(self._number + 1, entry, image)
             end = image.offset + 1
@@ -217,6 +232,8 @@ class _Player:
                 logged.end if end == logged.end.offset else BatchLocation(logged.path, logged.position_of(end), end)
             )
             if isinstance(entry, Step):
+                self.first_offset = entry.offset if begun is None else begun
+                begun = None
                 yield self._numbered(entry)
             else:
                 self._number += len(entry)

@@ -174,7 +174,7 @@ class LeadersLog:
         return image
 
     async def _read_past(self, image: MetadataImage) -> None:
-        whole = await whole_history(self.search.addresses, self._security, image.offset + 1)
+        whole = await whole_history(self.search, self._security, image.offset + 1)
         directories = self.directories if whole is None else whole.directories
         directories.supersede(self.directories)
         self.directories, self._has_unread_past = directories, False

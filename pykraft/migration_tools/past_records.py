@@ -14,7 +14,7 @@ import trio
 
 from pykraft.client.log_copy import CopyError, LogCopy
 from pykraft.client.metadata_log import SNAPSHOT_RESTARTS_MAX, FetchError, SnapshotNotFoundError, fetch
-from pykraft.client.quorum import NodeClient, NodeRequestError, connected_to_leader
+from pykraft.client.quorum import LeaderSearch, NodeClient, NodeRequestError
 from pykraft.log.batch import Batch, iter_batches, whole_batches
 from pykraft.log.errors import LogError
 from pykraft.log_tools.reader import StoredLog
@@ -41,15 +41,18 @@ class History(NamedTuple):
     """The offset from which the leader still had the records."""
 
 
-async def whole_history(controllers: Sequence[str], security: ClientSecurity | None, end: int) -> History | None:
+async def whole_history(
+    controllers: Sequence[str] | LeaderSearch, security: ClientSecurity | None, end: int
+) -> History | None:
     """Copy the leader's log up to offset `end`, and return the history in it.
 
     Returns None if the copy cannot be stored or read. Raises NodeRequestError.
     """
+    search = controllers if isinstance(controllers, LeaderSearch) else LeaderSearch(controllers, security)
     try:
         with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
             copy = LogCopy(Path(directory), has_history=True)
-            async with connected_to_leader(controllers, HISTORY_TIMEOUT_S, security) as (node, quorum):
+            async with search.connected(HISTORY_TIMEOUT_S) as (node, quorum):
                 await _copy_up_to(end, copy, node, quorum.leader_epoch)
                 earlier, earlier_from = await _delta_before(copy, node, quorum.leader_epoch)
             return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end, earlier, earlier_from)

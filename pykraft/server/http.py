@@ -71,6 +71,7 @@ class Content:
     type: str
     body: bytes
     headers: Mapping[str, str] = field(default_factory=dict)
+    status: HTTPStatus = HTTPStatus.OK
 
 
 Handle: TypeAlias = Callable[[HttpRequest], Awaitable[object]]
@@ -169,7 +170,7 @@ class HttpServer:
         except Exception:
             log.exception("HTTP: %s /%s failed", method, "/".join(parts))  # without the token
             raise HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, "unexpected error, see the controller's log") from None
-        return HTTPStatus.OK, {} if response is None else response
+        return response.status if isinstance(response, Content) else HTTPStatus.OK, {} if response is None else response
 
     def _check_sender(self, headers: Mapping[bytes, str]) -> None:
         """Check the bearer token or, if none is configured, the Host and Origin headers. Raises HttpError."""

@@ -199,6 +199,13 @@ class RequestContext(msgspec.Struct, frozen=True):
             )
 
 
+class SuperUserContext(RequestContext, frozen=True):
+    """Permits everything, so that a test's set-up and the web UI work with any authorizer."""
+
+    def authorize(self, operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
+        return True
+
+
 class RequestError(NamedTuple):
     """Why a whole request failed."""
 

@@ -13,7 +13,6 @@ from typing import Any, Final
 from msgspec.structs import asdict
 
 from pykraft.config.setting_text import setting_texts
-from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
 from pykraft.controller.errors import DEFAULT_MESSAGES, ApiError
 from pykraft.controller.result import Requester
@@ -52,7 +51,7 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
 )
 from pykraft.security.scram import SALT_BYTES
 from pykraft.server.node import Node
-from pykraft.server.services import RequestContext
+from pykraft.server.services import SuperUserContext
 
 TIMEOUT_MS: Final = 30_000
 _SET, _DELETE = 0, 1
@@ -145,15 +144,8 @@ async def execute(node: Node, request: Message) -> None:
         request = request.decode(request.encode(version), version)  # Handlers rely on the codec's checks.
     except ProtocolError as error:
         raise FaultError(str(error)) from None
-    context = _SuperUserContext(node.services, key, version, Requester(client_id="pykraft", forwarded=True), "test")
+    context = SuperUserContext(node.services, key, version, Requester(client_id="pykraft", forwarded=True), "test")
     raise_errors(await node.services.handler(key).handle(context, request))
-
-
-class _SuperUserContext(RequestContext, frozen=True):
-    """Permits everything, so that set-up works with any authorizer."""
-
-    def authorize(self, operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
-        return True
 
 
 def raise_errors(part: Any) -> None:

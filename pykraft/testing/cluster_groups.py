@@ -38,7 +38,7 @@ def require_consumed(brokers: ClusterBrokers, group_id: str) -> None:
     topics = _topics(group, commits)
     for topic in topics:
         brokers.require_settled(topic)
-    lags = _lags(brokers, group, commits)
+    lags = lags_of(brokers, group, commits)
     if not lags or any(lags.values()):
         raise NotYetError(_describe(brokers, group, commits))
     if not any(each.log.end_offset for topic in topics for each in brokers.leaders_of(topic)):
@@ -50,7 +50,7 @@ def describe_groups(brokers: ClusterBrokers) -> list[str]:
 
     def is_done(group: AnyGroup, commits: Commits) -> bool:
         with suppress(NotYetError):
-            return bool(commits) and not any(_lags(brokers, group, commits).values())
+            return bool(commits) and not any(lags_of(brokers, group, commits).values())
         return False
 
     return [_describe(brokers, *each) for each in sorted(brokers.groups(), key=lambda e: (is_done(*e), e[0].id))]
@@ -99,7 +99,7 @@ def _topics(group: AnyGroup, commits: Commits) -> list[str]:
     return sorted(group.subscribed or group.last_subscribed | {topic for topic, _ in commits})
 
 
-def _lags(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> dict[PartitionName, int]:
+def lags_of(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> dict[PartitionName, int]:
     """Return a consumer group's lag, in records, for each partition of its topics. Raises NotYetError."""
     logs = {(topic, each.index): each.log for topic in _topics(group, commits) for each in brokers.leaders_of(topic)}
     return {name: count_committed(log, commits[name].offset if name in commits else 0) for name, log in logs.items()}
@@ -115,7 +115,7 @@ def _describe(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> str
     if missing := [each for each in _topics(group, commits) if brokers.topic(each) is None]:
         facts.append(f"its topics {missing[:SHOWN_MAX]} do not exist")
     try:
-        lags = _lags(brokers, group, commits)
+        lags = lags_of(brokers, group, commits)
     except NotYetError as reason:
         return "; ".join([*facts, f"its lag is unknown, because {reason}"])
     behind = [f"{lag} in {topic}-{index}" for (topic, index), lag in lags.items() if lag]

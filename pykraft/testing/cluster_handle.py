@@ -136,7 +136,7 @@ class Cluster(Quorum):
     ) -> None:
         """Assemble a cluster without starting it. Raises ConfigError.
 
-        This is for the CLI and is not a stable API: tests use `cluster`. `on_start` is called with the first
+        This is for the CLI and is not a stable API: tests use `cluster`. `on_start` is called with a
         controller's node each time that it starts. `shape` describes a recorded cluster, and replaces `brokers`,
         `racks` and `release`.
         """
@@ -179,11 +179,7 @@ class Cluster(Quorum):
             are_anonymous = listeners is None or listeners.are_brokers_anonymous
             self._acls_to_create = initial_acls(user, nodes[0][1].super_users, are_brokers_anonymous=are_anonymous)
 
-        def on_any_start(node: Node) -> None:
-            if on_start is not None and node.services.config.node_id == first_id:
-                on_start(node)
-
-        quorum = Quorum.of(nodes, journal=journal, emit=emit, on_start=on_any_start)
+        quorum = Quorum.of(nodes, journal=journal, emit=emit, on_start=on_start)
         super().__init__(quorum.controllers, quorum.voters)
         addresses = [HostPort(each.host, each.port) for each, _ in nodes]
 
@@ -513,6 +509,11 @@ class Cluster(Quorum):
             exactly_once=exactly_once,
         )
         return around_block(self._faults.chaos_driver(options))
+
+    def _node_addresses(self) -> dict[int, str]:
+        listeners = {key: server_of(each).state.endpoints()[0] for key, each in self.brokers.items()}
+        plain = (key for key, each in listeners.items() if each.security_protocol == SecurityProtocol.PLAINTEXT)
+        return super()._node_addresses() | {key: self.brokers[key].address for key in plain if key in self.brokers}
 
     def _page_of_clients(self) -> Callable[[], ClientsView | None]:
         return self._faults.clients_view

@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Never, TypeVar, cast, overload
 
+from pykraft.common.blocking import run_blocking
 from pykraft.controller.errors import ApiError
 from pykraft.faults.crash import CrashRule, crash_rule
 from pykraft.faults.disk import DiskRule, disk_rule
@@ -584,20 +585,23 @@ class Handle(SetUpCalls):
     def ui(self) -> str:
         """Open the web UI in a browser to debug a test, and return its URL. It shows the cluster and requests live.
 
-        The page is served until the process ends. For a quorum, it reads the currently active controller's log.
+        The page is served until the process ends. For a quorum, it follows the active controller.
 
         >>> c.ui()
         >>> breakpoint()
         """
-        from pykraft.ui.page_process import Shown, start_page_process
+        from pykraft.ui.page_process import start_page_process
         from pykraft.ui.serve import UiEndpoint, open_in_browser
 
-        thread = self._group.wait_available()
-        place = thread.call(lambda _: UiEndpoint.at("127.0.0.1", 0))
-        shown = Shown(f"controller {thread.config.node_id}", thread.data_directory, thread.address)
-        start_page_process(place, shown, self.journal, thread.call, self._page_of_clients())
+        place = run_blocking(partial(UiEndpoint.at, "127.0.0.1", 0))
+        controllers = {each.config.node_id: each.call for each in self._threads}
+        start_page_process(place, "pykraft", self.journal, controllers, self._page_of_clients(), self._node_addresses)
         open_in_browser(place.link)
         return place.link
+
+    def _node_addresses(self) -> dict[int, str]:
+        """Return the address of each node to which the web UI can resend a request."""
+        return {each.config.node_id: each.address for each in self._threads}
 
     def _page_of_clients(self) -> Callable[[], ClientsView | None] | None:
         """Return the function that supplies the web UI's clients page, or None if this handle has no brokers."""

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from pykraft.errors import PykraftError
+from pykraft.log_tools.history import Selection
 
 NUMBER_MAX: Final = 2**63 - 1
 
@@ -55,7 +56,8 @@ class ClusterAddress(Address, frozen=True):
 
     `at` is a log offset, and `since` is an offset to compare it with. `topic` filters topic names by substring, and
     `opened` is the topic whose partitions are listed. The list of changes is filtered by `find` (a search text),
-    `broker`, `story` (a topic name) and `partition`.
+    `broker`, `story` (a topic name) and `partition`. `skip` is the number of rows before the tab's page, `listed` that
+    of the partitions before the opened topic's page, and `rest` that of the changes or differences in the side panel.
     """
 
     tab: Literal["partitions", "configs", "quotas", "acls", "users", "nodes", "quorum", "migration"] = "partitions"
@@ -68,6 +70,19 @@ class ClusterAddress(Address, frozen=True):
     story: str = ""
     partition: int | None = None
     broker: int | None = None
+    listed: int = 0
+    rest: int = 0
+
+    @property
+    def selection(self) -> Selection | None:
+        """The broker, topic or partition whose history is listed, if any."""
+        if self.broker is not None:
+            return Selection(broker=self.broker)
+        return Selection(self.story, self.partition) if self.story else None
+
+    def link(self, **changes: Any) -> str:
+        """Return the page's relative URL with some parameters changed. A change turns the side panel to its start."""
+        return super().link(**({"rest": 0} | changes if changes else {}))
 
     def of_broker(self, key: int) -> str:
         """Return the link to a broker's history."""

@@ -6,11 +6,12 @@ They are kept in an unnamed temporary file, one JSON array per line, since a lar
 from __future__ import annotations
 
 import os
+import re
 import tempfile
 import weakref
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import accumulate, groupby
 from pathlib import Path
@@ -41,7 +42,6 @@ class Line(msgspec.Struct, array_like=True, gc=False):
     tone: str
     topic: str | None
     partition: int | None
-    broker: int | None
     is_sum: bool = False
 
 
@@ -75,17 +75,17 @@ class ChangeIndex:
         Summary lines are inserted after the first change.
         """
         noted, self._noted = sorted(self._noted, key=_importance), []
-        lines = [_line(step.number, change) for change in noted]
+        lines = [line_of(step.number, change) for change in noted]
         self.counts.append(len(lines))
         if len(lines) > 1:
-            lines[1:1] = [
-                Line(step.number, each.text, each.tone, None, None, None, True) for each in consequences(noted)
-            ]
+            lines[1:1] = [Line(step.number, each.text, each.tone, None, None, True) for each in consequences(noted)]
         self._positions.append(self._positions[-1] + self._write(_ENCODER.encode_lines(lines)))
 
     def add_series(self, series: Series) -> None:
         """Write the partition changes collected by `note` to the index, one per timeline step. Raises OSError."""
-        lines = [_ENCODER.encode(_line(number, each)) + b"\n" for number, each in enumerate(self._noted, series.number)]
+        lines = [
+            _ENCODER.encode(line_of(number, each)) + b"\n" for number, each in enumerate(self._noted, series.number)
+        ]
         self._noted = []
         self._write(b"".join(lines))
         self.counts.extend([1] * len(lines))
@@ -102,12 +102,15 @@ class ChangeIndex:
         found = _DECODER.decode_lines(b"\n".join(data.split(b"\n", most + 3)[:-1]))
         return found[: most + sum(line.is_sum for line in found)]
 
-    def search(self, steps: range, text: str, matches: Callable[[Line], bool]) -> Iterator[list[Line]]:
-        """Yield the changes that contain `text`, ignoring case, and satisfy `matches`, as one list per history step.
+    def search(self, steps: range, texts: Iterable[str], matches: Callable[[Line], bool]) -> Iterator[list[Line]]:
+        """Yield the changes that satisfy `matches`, as one list per history step.
 
-        The range `steps` may run backwards. Raises OSError.
+        Only changes that contain all `texts`, ignoring case, may match. The range `steps` may run backwards.
+        Raises OSError.
         """
-        needle, positions = _ENCODER.encode(text)[1:-1].lower(), self._positions
+        # Only ASCII has a lower case in bytes.
+        longest = max((part for text in texts for part in re.findall("[ -~]+", text)), key=len, default="")
+        needle, positions = _ENCODER.encode(longest)[1:-1].lower(), self._positions
         while steps:
             if steps.step > 0:
                 size = bisect_left(positions, positions[steps[0]] + BLOCK_BYTES) - steps[0]
@@ -118,7 +121,8 @@ class ChangeIndex:
             data = self._read(positions[first], positions[last + 1])
             if needle in data.lower():
                 lines = (_DECODER.decode(each) for each in data.splitlines() if needle in each.lower())
-                found = [[*group] for _, group in groupby(filter(matches, lines), lambda line: line.number)]
+                chosen = (line for line in lines if not line.is_sum and matches(line))
+                found = [[*group] for _, group in groupby(chosen, lambda line: line.number)]
                 yield from found[:: some.step]
 
     def _read(self, begin: int, end: int) -> bytes:
@@ -132,6 +136,7 @@ def _importance(change: Change) -> int:
     return _FIRST.index(kind) if (kind := change.kind.partition("-")[0]) in _FIRST else len(_FIRST)
 
 
-def _line(number: int, change: Change) -> Line:
+def line_of(number: int, change: Change) -> Line:
+    """Return the description of a change in timeline step `number`."""
     topic = change.topic and change.topic[:TEXT_MAX]
-    return Line(number, shortened(change.text, TEXT_MAX), change.tone, topic, change.partition, change.broker)
+    return Line(number, shortened(change.text, TEXT_MAX), change.tone, topic, change.partition)

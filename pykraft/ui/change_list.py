@@ -2,26 +2,38 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from pykraft.common.wording import counted
 from pykraft.log_tools.formatting import clock
+from pykraft.log_tools.history import Selection
 from pykraft.log_tools.keyframes import History
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.change_index import ChangeIndex, Line
 from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.page import hidden
+from pykraft.ui.paging import SERVED, page_at, pager
+from pykraft.ui.search import Search
+from pykraft.ui.subject_history import SubjectHistory
 
 AROUND: Final = 100
 """How many steps of the log's history are listed on each side of the selected step."""
 CHANGES_MAX: Final = 30
-"""The most changes that are listed for the selected timeline step."""
+"""The most changes of the selected timeline step that are listed at a time."""
 MATCHES_MAX: Final = 3
 """The most matching changes that search results show per timeline step, except for the selected step."""
 SHORT_MAX: Final = 120
 """The maximum length of a change's description in a timeline step that is not selected."""
+
+
+class _Beyond(NamedTuple):
+    """The nearest step beyond an end of the list, and the number of such steps unless counting them takes a search."""
+
+    number: int
+    steps: int | None = None
 
 
 class ChangeList:
@@ -29,65 +41,73 @@ class ChangeList:
 
     def __init__(self, history: History, index: ChangeIndex, cause: Callable[[int], Node | None]) -> None:
         self._history, self._index, self._cause = history, index, cause
+        self._subjects = SubjectHistory(history)
 
-    def section(self, title: Element, number: int, size: int, address: ClusterAddress) -> Element:
-        """Render the list of changes around timeline step `number`, among the first `size` steps. Raises OSError."""
-        is_of_subject = address.broker is not None or bool(address.story)
-        if is_of_subject:
-            name = f"broker {address.broker}" if address.broker is not None else address.story
-            name += "" if address.partition is None or not address.story else f"-{address.partition}"
-            close = address.link(story="", partition=None, broker=None)
-            title = e("h2", "History of ", e("bdi", name), e("a", "Close", href=close, class_="compare"))
+    def section(self, title: str, control: Element, number: int, size: int, address: ClusterAddress) -> Element:
+        """Render the list of changes around timeline step `number`, among the first `size` steps.
+
+        `control` is the link that begins or ends a comparison. Raises LogError, OSError.
+        """
+        heading = e("h2", title, " ", control)
+        if (selection := address.selection) is not None and address.since is None:
+            close = e("a", "Close", href=address.link(story="", partition=None, broker=None), class_="compare")
+            heading = e("h2", "History of ", e("bdi", _name(selection)), " ", close, " ", control)
         field = e("input", type="search", name="find", value=address.find, placeholder="Search", aria_label="Search")
         form = e("form", field, *hidden(address, "find"), role="search", aria_label="History")
-        if is_of_subject or address.topic or address.find:
+        if selection is not None or address.topic or Search(address.find):
             items = self._matching(number, size, address)
         else:
             numbers = range(max(0, number - AROUND), min(size, number + AROUND + 1))
             items = [self.item(each, address, is_chosen=each == number) for each in numbers]
-            items = self._with_ends(self._with_days(numbers, items), numbers[0] - 1, numbers[-1] + 1, size, address)
+            items = self.with_ends(self._with_days(numbers, items), numbers, size, address)
         listed = e("ol", *items) if items else e("p", "No change matches.", class_="empty")
-        return e("section", e("div", title, form, class_="top"), listed, class_="side moments")
+        return e("section", e("div", heading, form, class_="top"), listed, class_="side moments")
 
     def item(self, number: int, address: ClusterAddress, *, is_chosen: bool) -> Element:
-        """Render a timeline step as a list item with its first few changes."""
-        lines = self._index.lines(number, CHANGES_MAX if is_chosen else 1)
-        left = self._index.counts[number] - sum(not line.is_sum for line in lines)
-        return self._item(number, lines, left, address, is_chosen=is_chosen)
+        """Render a timeline step as a list item with its first change, or with a page of its changes if chosen."""
+        total = self._index.counts[number]
+        shown = page_at(address.rest, total, CHANGES_MAX) if is_chosen else range(min(1, total))
+        lines = self._index.lines(number, shown.stop)
+        if shown.start:
+            lines = [each for each in lines if not each.is_sum][shown.start :]
+        return self._item(number, lines, shown, total, address, is_chosen=is_chosen)
+
+    def with_ends(self, items: list[Element], numbers: range, size: int, address: ClusterAddress) -> list[Element]:
+        """Return the `items` of the steps `numbers` between the links to the others of the first `size` steps."""
+        earlier = _Beyond(numbers.start - 1, numbers.start) if numbers.start else None
+        later = _Beyond(numbers.stop, size - numbers.stop) if numbers.stop < size else None
+        return self._with_links(items, earlier, later, address)
 
     def _matching(self, number: int, size: int, address: ClusterAddress) -> list[Element]:
-        topic, text = address.topic.lower(), address.find.lower()
-        needle = address.story or address.find or address.topic
-        if address.broker is not None:
-            needle = f"broker {address.broker}"
+        topic, search = address.topic.lower(), Search(address.find)
 
         def matches(line: Line) -> bool:
-            if text not in line.text.lower():
-                return False
-            if address.broker is not None:
-                return line.broker == address.broker
-            if address.story:
-                is_partition = address.partition is None or line.partition in (None, address.partition)
-                return line.topic == address.story and is_partition
-            return topic in (line.topic or "").lower()
+            return topic in (line.topic or "").lower() and search.matches(line.text, self._history.time_ms(line.number))
 
-        before, after = (
-            [*islice(self._index.search(steps, needle, matches), AROUND + 1)]
-            for steps in (range(number, -1, -1), range(number + 1, size))
-        )
+        if address.selection is None:
+            before, after = (
+                [*islice(self._index.search(steps, [topic, *search.texts], matches), AROUND + 1)]
+                for steps in (range(number, -1, -1), range(number + 1, size))
+            )
+        else:
+            found = self._subjects.of(address.selection, size)
+            if topic or search:
+                found = [own for lines in found if (own := [*filter(matches, lines)])]
+            split = bisect_right(found, number, key=lambda lines: lines[0].number)
+            before, after = found[:split][::-1], found[split:]
         items, listed = [], [*reversed(before[:AROUND]), *after[:AROUND]]
         for lines in listed:
-            step_number = lines[0].number
-            shown = lines[: CHANGES_MAX if step_number == number else MATCHES_MAX]
-            left = len(lines) - len(shown)
-            if address.broker is not None:
-                shown += [line for line in self._index.lines(step_number, 1) if line.is_sum]
-            is_latest = bool(before) and lines is before[0]
-            items.append(self._item(step_number, shown, left, address, is_chosen=is_latest))
-        earlier = before[AROUND][0].number if len(before) > AROUND else -1
-        later = after[AROUND][0].number if len(after) > AROUND else size
-        numbers = [lines[0].number for lines in listed]
-        return self._with_ends(self._with_days(numbers, items), earlier, later, size, address)
+            step, is_latest = lines[0].number, bool(before) and lines is before[0]
+            shown = page_at(address.rest, len(lines), CHANGES_MAX) if is_latest else range(len(lines))[:MATCHES_MAX]
+            own = lines[shown.start : shown.stop]
+            if address.broker is not None and lines[0].partition is None:
+                own += [line for line in self._index.lines(step, 1) if line.is_sum]
+            items.append(self._item(step, own, shown, len(lines), address, is_chosen=is_latest))
+        earlier, later = (
+            _Beyond(each[AROUND][0].number, address.selection and len(each) - AROUND) if len(each) > AROUND else None
+            for each in (before, after)
+        )
+        return self._with_links(self._with_days([each[0].number for each in listed], items), earlier, later, address)
 
     def _with_days(self, numbers: Sequence[int], items: list[Element]) -> list[Element]:
         """Insert a date heading before each day's items, if the items span several days."""
@@ -101,29 +121,41 @@ class ChangeList:
             found.append(item)
         return found
 
-    def _with_ends(
-        self, items: list[Element], earlier: int, later: int, size: int, address: ClusterAddress
+    def _with_links(
+        self, items: list[Element], earlier: _Beyond | None, later: _Beyond | None, address: ClusterAddress
     ) -> list[Element]:
         """Return `items` between the links "Earlier changes" and "Later changes", where such changes exist."""
-        first, last = (
-            [e("li", e("a", text, href=address.link(at=self._history.offset(each))), class_="further")]
-            if 0 <= each < size
-            else []
-            for text, each in (("Earlier changes", earlier), ("Later changes", later))
-        )
-        return first + items + last
+
+        def link(text: str, beyond: _Beyond | None) -> list[Element]:
+            if beyond is None:
+                return []
+            count = None if beyond.steps is None else e("small", f"{beyond.steps:,}")
+            href = address.link(at=self._history.offset(beyond.number))
+            return [e("li", e("a", text, count, href=href, class_=SERVED), class_="further")]
+
+        return link("Earlier changes", earlier) + items + link("Later changes", later)
 
     def _item(
-        self, number: int, lines: Sequence[Line], left: int, address: ClusterAddress, *, is_chosen: bool
+        self, number: int, lines: Sequence[Line], shown: range, total: int, address: ClusterAddress, *, is_chosen: bool
     ) -> Element:
         offset, time_ms = self._history.offset(number), self._history.time_ms(number)
         texts = [_text(each, each.text if is_chosen else shortened(each.text, SHORT_MAX)) for each in lines]
-        more = e("small", f"and {counted(left, 'more change')}") if left > 0 else None
+        more = pages = None
+        if is_chosen:
+            pages = pager("Changes", shown, total, CHANGES_MAX, lambda rest: address.link(at=offset, rest=rest))
+        elif len(shown) < total:
+            more = e("small", f"and {counted(total - len(shown), 'more change')}")
         day = clock(time_ms, with_day=True)
         time = e("time", clock(time_ms, with_ms=True), title=f"{day} UTC") if time_ms else e("time")
         link = address.link(at=offset)
         moment = e("a", time, e("div", *texts, more), href=link, aria_current="true" if is_chosen else None)
-        return e("li", moment, self._cause(offset))
+        return e("li", moment, pages, self._cause(offset))
+
+
+def _name(selection: Selection) -> str:
+    if selection.topic is None:
+        return f"broker {selection.broker}"
+    return selection.topic if selection.partition is None else f"{selection.topic}-{selection.partition}"
 
 
 def _text(line: Line, text: str) -> Element:

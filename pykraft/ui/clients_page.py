@@ -6,10 +6,10 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from pykraft.common.wording import and_more
+from pykraft.common.wording import and_more, counted
 from pykraft.log_tools.formatting import clock
 from pykraft.ui.clients_view import Bar, ClientsView, FindingView, GroupView, PartitionView
-from pykraft.ui.elements import Element, Node, e
+from pykraft.ui.elements import Element, Node, e, with_code
 from pykraft.ui.lanes import COLUMNS_MAX, percent
 from pykraft.ui.page import View
 from pykraft.ui.record_text import data_text
@@ -22,18 +22,24 @@ WIDTH_PERCENT_MIN: Final = 0.4
 _TICKS_S: Final = (1, 2, 5, 10, 30, 60, 300, 1800, 7200, 86_400)
 
 
-def clients_page(view: ClientsView | None, version: int, links: Mapping[str, str]) -> View:
-    """Render the clients page. `links` maps the titles of the navigation tabs to their URLs."""
+def clients_page(view: ClientsView | None, version: int, links: Mapping[str, str], *, is_current: bool = True) -> View:
+    """Render the clients page. `links` maps the titles of the navigation tabs to their URLs.
+
+    Without `is_current`, the brokers have stopped since they gave the `view`.
+    """
     tabs = [e("a", title, href=link, aria_current="page" if link == LINK else None) for title, link in links.items()]
     nav = e("nav", *tabs, aria_label="Pages") if tabs else None
+    stopped = (
+        None if is_current else e("p", "The cluster is not running, so the page may be out of date.", role="alert")
+    )
     if view is None:
-        return View("Clients", LINK, version, [e("header", e("h1", "Reading …"), nav)])
+        return View("Clients", LINK, version, [e("header", e("h1", "Reading …"), nav, stopped)])
     began = e("p", f"from {clock(view.began_ms, with_day=True)} UTC")
     title = e("h1", e("bdi", view.verdict or "Clients"), class_=view.tone)
     main = [*_findings(view), *_checks(view), *(e("p", each, class_="remark") for each in view.remarks)]
-    main += [*_groups(view.groups), *_partitions(view.partitions, view.partition_count)]
+    main += [*_groups(view), *_partitions(view.partitions, view.partition_count)]
     nodes: list[Node] = [
-        e("header", title, began, nav),
+        e("header", title, began, nav, stopped),
         e("section", *main, class_="main clients"),
         e("section", e("h2", "Faults"), _fault_list(view), class_="side"),
         e("footer", *_timeline(view), class_="run"),
@@ -77,24 +83,40 @@ def _checks(view: ClientsView) -> Iterator[Element]:
 
 def _table(titles: Sequence[str], rows: Iterable[Sequence[Node]]) -> Element:
     head = e("thead", e("tr", *(e("th", each, scope="col") for each in titles)))
-    body = e("tbody", *(e("tr", *(e("td", e("bdi", cell)) for cell in row)) for row in rows))
+    body = e(
+        "tbody",
+        *(
+            e("tr", *(e("td", e("bdi", cell), title=cell if isinstance(cell, str) and cell else None) for cell in row))
+            for row in rows
+        ),
+    )
     return e("div", e("table", head, body, class_="list"), class_="wide")
 
 
-def _groups(groups: Sequence[GroupView]) -> Iterator[Element]:
+def _groups(view: ClientsView) -> Iterator[Element]:
     def row(group: GroupView) -> list[Node]:
         lags = sorted(((lag, name) for name, lag in group.lags.items() if lag), reverse=True)
         behind = [f"{name}: {lag:,}" for lag, name in lags[:LAGS_MAX]]
         if len(lags) > LAGS_MAX:
-            behind.append("…")
-        lag = f"{sum(group.lags.values()):,}" if group.lags else "no commit"
+            behind.append(and_more(len(lags) - LAGS_MAX))
+        lag = f"{sum(group.lags.values()):,}" if group.lags else "no topic"
+        if group.unknown:
+            lag, behind = "unknown", [group.unknown]
         return [group.name, group.state, ", ".join(group.members) or "none", lag, ", ".join(behind)]
 
     yield e("h3", "Consumer groups")
-    if groups:
-        yield _table(("Group", "State", "Members", "Lag", "Behind in"), map(row, groups))
-    else:
-        yield e("p", "No client has used a group.", class_="quiet")
+    if view.groups:
+        yield _table(("Group", "State", "Members", "Lag", "Behind in"), map(row, view.groups))
+    if view.groups_left_out:
+        yield e("p", f"{and_more(view.groups_left_out)}; kafka-consumer-groups lists all", class_="more")
+    if view.unavailable_coordinators:
+        partitions = counted(view.unavailable_coordinators, "partition")
+        text = (
+            f"The groups in {partitions} of __consumer_offsets are unavailable, because no coordinator runs for them."
+        )
+        yield e("p", text, class_="bad")
+    elif not view.groups:
+        yield e("p", "The cluster has no consumer group.", class_="quiet")
 
 
 def _partitions(partitions: Sequence[PartitionView], count: int) -> Iterator[Element]:
@@ -113,7 +135,7 @@ def _partitions(partitions: Sequence[PartitionView], count: int) -> Iterator[Ele
     else:
         yield e("p", "The cluster has no topic.", class_="quiet")
     if count > len(partitions):
-        yield e("p", f"{and_more(count - len(partitions))}, with fewer messages", class_="more")
+        yield e("p", f"{and_more(count - len(partitions))}, with fewer messages; kafka-topics lists all", class_="more")
 
 
 def _causes(view: ClientsView) -> set[int | None]:
@@ -135,7 +157,9 @@ def _fault_list(view: ClientsView) -> Element:
     causes = _causes(view)
     if not view.faults:
         return e("p", "No fault has been injected by name.", class_="empty")
-    return e("ol", *map(item, view.faults), class_="moments faults")
+    left = f"{counted(view.faults_left_out, 'earlier fault')}; `pykraft faults injected` prints all"
+    earlier = e("li", *with_code(left), class_="day") if view.faults_left_out else None
+    return e("ol", earlier, *map(item, view.faults), class_="moments faults")
 
 
 def _lane(label: str, shapes: Iterable[Element], kind: str = "", scale: str | None = None) -> Element:

@@ -25,16 +25,20 @@ class PartitionView(NamedTuple):
     end: int
     latest: RecordView | None
     messages: int
-    """The number of records that producers wrote, not counting transaction markers."""
+    """The number of records that a consumer with isolation.level=read_committed gets."""
 
 
 class GroupView(NamedTuple):
-    """A consumer group. `members` are client ids, and `lags` is the consumer lag of each partition, in records."""
+    """A consumer group. `members` are client ids, and `lags` is the consumer lag of each partition, in records.
+
+    `unknown` is the reason why the lag cannot be told, if there is one.
+    """
 
     name: str
     state: str
     members: Sequence[str]
     lags: Mapping[str, int]
+    unknown: str = ""
 
 
 class Bar(NamedTuple):
@@ -86,3 +90,7 @@ class ClientsView(NamedTuple):
     """The checks of a chaos run that passed or were skipped, as (result, description) pairs."""
     occurrences: Sequence[FindingView] = ()
     """Each occurrence of a problem, for the timeline. In `findings`, problems with the same remedy are merged."""
+    groups_left_out: int = 0
+    faults_left_out: int = 0
+    unavailable_coordinators: int = 0
+    """The number of partitions of __consumer_offsets without a running leader. Their groups are not in `groups`."""

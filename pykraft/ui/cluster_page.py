@@ -34,11 +34,9 @@ from pykraft.ui.change_list import AROUND, ChangeList
 from pykraft.ui.comparison import comparison, end, start
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.grid import Cluster, Kept, forget, grid
-from pykraft.ui.live_state import LiveState
-from pykraft.ui.migration_view import migration
+from pykraft.ui.migration_view import recorded_migration
 from pykraft.ui.page import Reading, View, hidden, time_line
 from pykraft.ui.problems import diagnosis, no_such_topic
-from pykraft.ui.replicas import replicas
 from pykraft.ui.tables import TABLES, Moment, table
 from pykraft.ui.timeline import timeline
 from pykraft.ui.tracks import Tracks
@@ -50,15 +48,15 @@ PREVIEW_BYTES_MIN: Final = 4 << 20
 class ClusterPage:
     """Reads a metadata log and renders its page, even while reading is still in progress.
 
-    `cause` returns HTML that names the cause of the record at an offset. `present` returns a running controller's live
-    state, which is not in the log.
+    `cause` returns HTML that names the cause of the record at an offset. `live_part` renders what a tab shows of a
+    running controller's present state, which is not in the log.
     """
 
     def __init__(
         self,
         reading: Reading,
         cause: Callable[[int], Node | None] = lambda offset: None,
-        present: Callable[[], LiveState | None] = lambda: None,
+        live_part: Callable[[str], Iterable[Node]] | None = None,
     ) -> None:
         self._history = History()
         self._tracks = Tracks()
@@ -70,7 +68,7 @@ class ClusterPage:
         self._preview: tuple[Step, HealthTracker] | None = None
         self._timeline: tuple[int, Element] | None = None
         self._reading = reading
-        self._present = present
+        self._live_part = live_part
         self._size = 0
         self._note: str | None = None
         self._log: StoredLog | None = None
@@ -171,6 +169,12 @@ class ClusterPage:
         """Return the placeholder view that is shown while the log is read. Raises LinkError."""
         return self._reading.nothing(ClusterAddress.of(query), self.version)
 
+    def without_log(self, query: Mapping[str, str]) -> View:
+        """Return the view for a log that can no longer be replayed. Raises LinkError."""
+        return self._reading.nothing(
+            ClusterAddress.of(query), self.version, "The metadata log was removed or replaced."
+        )
+
     def show(self, query: Mapping[str, str]) -> View:
         """Render the view that a URL's query selects. Raises LinkError, LogError, OSError."""
         address, version, size = ClusterAddress.of(query), self.version, self._size
@@ -205,15 +209,15 @@ class ClusterPage:
         `steps` maps consecutive step numbers to the URL parameters to render. The log is replayed once, and elements
         are reused while their part of the cluster is unchanged. Raises LogError, OSError.
         """
+        oldest = min(steps)
         size, kept, tabs = self._size, Kept(), dict[str, tuple[object, list[Node]]]()
         item = cache(partial(self._list.item, address=ClusterAddress(), is_chosen=False))
-        for step, health in self._with_health(min(steps), max(steps)):
+        for step, health in self._with_health(oldest, max(steps)):
             number, first = step.number, steps[step.number][0]
             forget(kept, step.delta.topics)
-            items = [
-                self._list.item(each, first, is_chosen=True) if each == number else item(each)
-                for each in range(max(0, number - AROUND), min(size, number + AROUND + 1))
-            ]
+            numbers = range(max(oldest, number - AROUND), min(size, number + AROUND + 1))
+            items = [self._list.item(each, first, is_chosen=True) if each == number else item(each) for each in numbers]
+            items = self._list.with_ends(items, numbers, size, ClusterAddress())
             title = e("div", e("h2", "What happened"), class_="top")
             side = e("section", title, e("ol", *items), class_="side moments")
             head, found, views = self._head(step, size, first), self._diagnosis(step, health, first), []
@@ -222,7 +226,7 @@ class ClusterPage:
                 if address.tab in TABLES:
                     facts = step.image.structure_offset, len(moment.elections)
                     if tabs.get(address.tab, (None,))[0] != facts:
-                        tabs[address.tab] = facts, [*table(TABLES[address.tab], moment)]
+                        tabs[address.tab] = facts, [*table(TABLES[address.tab], moment, address)]
                     content = tabs[address.tab][1]
                 else:
                     content = [*self._content(step, health, step.delta, address, kept)]
@@ -232,28 +236,31 @@ class ClusterPage:
             yield views
 
     def _view(self, number: int, size: int, address: ClusterAddress, place: int) -> list[Node]:
-        [(step, health)] = self._with_health(number, number)
+        if not (replayed := [*self._with_health(number, number)]):
+            raise LogError("the log has become shorter since it was read")
+        [(step, health)] = replayed
         second = None if address.since is None else self._history.number_at(address.since)
-        compared = None if second in (None, number) else self._history.between(*sorted((number, second or 0)))
+        delta = step.delta
         if second is None:
-            title = e("h2", "What happened ", start(address, step.offset))
+            side = self._list.section("What happened", start(address, step.offset), number, size, address)
+        elif second == number:
+            side = self._list.section("Choose the point to compare with", end(address), number, size, address)
         else:
-            title = e("h2", "Choose the point to compare with ", end(address))
-        if compared is None:
-            side = self._list.section(title, number, size, address)
-        else:
-            side = comparison(compared, self._history.time_ms(min(number, second or 0)), address)
-        present = self._present() if place == size and address.tab in _LIVE else None
-        content = self._content(step, health, (compared or step).delta, address, {}, present)
+            before, after = self._history.between(*sorted((number, second)))
+            side, delta = comparison(before, after, address), after.delta
+        is_present = place == size and address.tab in _LIVE
+        present = self._live_part(address.tab) if self._live_part and is_present else None
+        content = self._content(step, health, delta, address, {}, present)
         tabs = _tabs(Moment(step.image, self._tracks.elections_until(number)), address)
-        main = e("section", self._diagnosis(step, health, address), tabs, *content, class_="main")
+        found = self._diagnosis(step, health, address, is_preview=place == size and not self.is_read)
+        main = e("section", found, tabs, *content, class_="main")
         return [self._head(step, size, address), main, side, time_line(self._lanes(size), address, place, size, second)]
 
     def _previewed(self, step: Step, health: HealthTracker, size: int, address: ClusterAddress) -> list[Node]:
         """Render the newest metadata as a preview, with the part of the timeline that has been read so far."""
         moment = Moment(step.image, self._tracks.elections_until(size))
         content = (
-            table(TABLES[address.tab], moment)
+            table(TABLES[address.tab], moment, address)
             if address.tab in TABLES
             else _partitions(Cluster(step.image, step.delta, {}, health), address, {})
         )
@@ -302,8 +309,11 @@ class ClusterPage:
         found = completed(found, self._silences, self._log, window, is_chosen)
         if is_preview:
             found = found.with_doubts("the history is not read yet")
-        elif self._is_cut_short and step.number == self._size - 1:
-            found = found.with_doubts("the rest of the log cannot be read")
+        elif step.number == self._size - 1:
+            if self._is_cut_short or self._reading.problem:
+                found = found.with_doubts("the rest of the log cannot be read")
+            if self._reading.doubt:
+                found = found.with_doubts("the page cannot follow the cluster")
         return diagnosis(found, address, self._note)
 
     def _content(
@@ -313,16 +323,15 @@ class ClusterPage:
         delta: MetadataDelta,
         address: ClusterAddress,
         kept: Kept,
-        present: LiveState | None = None,
+        present: Iterable[Node] | None = None,
     ) -> Iterator[Node]:
         """Yield the HTML nodes of the selected tab."""
         moment = Moment(step.image, self._tracks.elections_until(step.number))
         if address.tab == "migration":
-            yield from migration(*moment, present)
+            yield from recorded_migration(*moment) if present is None else present
         elif address.tab in TABLES:
-            if present is not None:
-                yield from replicas(present.quorum)
-            yield from table(TABLES[address.tab], moment)
+            yield from present or ()
+            yield from table(TABLES[address.tab], moment, address)
         else:
             yield from _partitions(Cluster(step.image, delta, self._tracks.states(step.number), health), address, kept)
 
@@ -363,7 +372,7 @@ def _tabs(moment: Moment, address: ClusterAddress) -> Element:
     counts |= {tab: (found.title, found.count(moment)) for tab, found in TABLES.items()}
     if moment.image.zk_migration_state is not ZkMigrationState.NONE:
         counts["migration"] = "migration", None
-    unfiltered = replace(address, topic="", only="", opened="", skip=0)
+    unfiltered = replace(address, topic="", only="", opened="", skip=0, listed=0)
     links = [
         e(
             "a",

@@ -11,15 +11,15 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from pykraft.faults.options import description
-from pykraft.journal.request import Request
+from pykraft.journal.request import Request, is_at_broker
 from pykraft.journal.text import record_offsets
-from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.ui.address import ClusterAddress, ConversationAddress, LinkError
 from pykraft.ui.elements import Element, Node, e, shortened
+from pykraft.ui.fault_rule import suggested_rule
 from pykraft.ui.frame_table import frame_tables
 from pykraft.ui.lanes import Span, axis, lane
 from pykraft.ui.page import Reading, View, hidden, time_line
+from pykraft.ui.paging import SERVED
 from pykraft.ui.request_list import (
     FENCED,
     NO_RESPONSE,
@@ -28,12 +28,13 @@ from pykraft.ui.request_list import (
     Envelopes,
     Line,
     LineReader,
+    has_words,
     receiver,
     row,
-    searcher,
     table,
     took,
 )
+from pykraft.ui.search import Search
 
 AROUND: Final = 100
 """How many requests are listed before and after the chosen one."""
@@ -47,9 +48,9 @@ _TONES: Final = {"error": "bad", NO_RESPONSE: "warn", FENCED: "warn", "ok": "cal
 
 
 class _Summary(NamedTuple):
-    """The cached request counts and timeline, valid while the total number of requests equals `lines`."""
+    """The cached request counts and timeline, valid while the page has this `version`."""
 
-    lines: int
+    version: int
     senders: Counter[str]
     apis: Counter[str]
     choices: Counter[str]
@@ -74,16 +75,19 @@ class ConversationPage:
     Requests are numbered from 0, and keep their numbers when old ones are dropped.
     """
 
-    def __init__(self, reading: Reading, *, can_send: bool = False) -> None:
-        """Create an empty requests panel. With `can_send`, each request gets a button that sends it again."""
+    def __init__(self, reading: Reading) -> None:
         self._reading = reading
-        self._can_send = can_send
+        self.addresses_of_nodes: Mapping[int, str] = {}
+        """The plaintext listener of each node to which a request can be sent again."""
         self.topic_names: dict[bytes, str] = {}
         """Topic names by id, for the topics that no request mentions by name."""
         self._kept: tuple[int, list[Line]] = 0, []
         """The number of the oldest request still in memory, and the rows from that request on."""
         self._by_record: dict[int, int] = {}
         """Maps the offset of the last metadata record that a request wrote to the request's number."""
+        self._unfinished: dict[tuple[int, int], int] = {}
+        """Maps the journal's number and the time of each request without an outcome to the request's number here."""
+        self._has_brokers = False
         self._envelopes = Envelopes()
         self._summary: _Summary | None = None
 
@@ -100,7 +104,10 @@ class ConversationPage:
         return len(self._kept[1])
 
     def read(self, requests: Iterable[Request | None], on_more: Callable[[], None]) -> None:
-        """Add requests to the page, and call `on_more` after each. A None item marks the journal's current end."""
+        """Add requests to the page, and call `on_more` after each. A None item marks the journal's current end.
+
+        A request that comes again with its outcome replaces its earlier row.
+        """
         self._reading.run(self._take(requests), on_more)
 
     def _take(self, requests: Iterable[Request | None]) -> Iterator[Line | None]:
@@ -112,6 +119,13 @@ class ConversationPage:
             first, lines = self._kept
             line = reader.read(request)
             reader.correct(lines)
+            self._has_brokers |= is_at_broker(request)
+            if (number := self._unfinished.pop((request.number, request.time_ms), -1)) >= first:
+                kept_bytes += _size(line) - _size(lines[number - first])
+                lines[number - first] = line
+                self._by_record.update((last, number) for _, last in request.records)
+                yield line
+                continue
             kept_bytes += _size(line)
             if kept_bytes > KEPT_BYTES_MAX:
                 half = len(lines) // 2
@@ -121,6 +135,8 @@ class ConversationPage:
                 kept_bytes = sum(map(_size, lines)) + _size(line)
             self._by_record.update((last, first + len(lines)) for _, last in request.records)
             self._envelopes.add(first + len(lines), line)
+            if request.number and request.duration_s is None:
+                self._unfinished[request.number, request.time_ms] = first + len(lines)
             lines.append(line)
             yield line
 
@@ -190,18 +206,28 @@ class ConversationPage:
         matches = matching(address)
         around = max(0, bisect_right(matches, place) - 1)
         chosen = matches[around] if matches else min(place, size - 1)
-        listed = [first + each for each in matches[max(0, around - AROUND) : around + AROUND + 1]]
+        window = range(len(matches))[max(0, around - AROUND) : around + AROUND + 1]
+        listed = [first + each for each in matches[window.start : window.stop]]
         rows = [
             _row(first, lines, address, chosen, is_nested, is_chosen=True)
             if number - first == chosen
             else plain_row(number - first, is_nested)
             for number, is_nested in self._envelopes.arranged(listed)
         ]
+        if window.start:
+            rows.insert(0, _further("Earlier", window.start, address.link(at=first + matches[window.start - 1])))
+        elif first:
+            rows.insert(0, e("li", f"The first {first:,} requests are no longer in memory.", class_="further"))
+        if later := len(matches) - window.stop:
+            rows.append(_further("Later", later, address.link(at=first + matches[window.stop])))
         shown = table(rows) if rows else e("p", "No request matches the filter.", class_="empty")
         where = f"Request {first + chosen + 1:,} of {first + size:,}"
         summary = self._summary
-        if summary is None or summary.lines != first + size:
-            summary = self._summary = _summary(first, lines[:size])
+        if summary is None or summary.version != version:
+            summary = self._summary = _summary(version, lines[:size])
+        if address.who or address.api or address.find:
+            others = matching(msgspec.structs.replace(address, only="")) if address.only else matches
+            summary = summary._replace(choices=_choices(lines[each] for each in others))
         nodes: list[Node] = [
             self._reading.head(address, lines[chosen].request.time_ms, where),
             e("div", _filters(summary, address), e("section", shown), class_="main panel"),
@@ -216,7 +242,7 @@ class ConversationPage:
         records: Node = record_offsets(request)
         if self._reading.others and request.records:
             records = e("a", records, href=ClusterAddress(at=request.records[-1][1]).link())
-        is_valid_incoming = request.sent.is_incoming and request.is_readable
+        rule = suggested_rule(request, self.topic_names, has_brokers=self._has_brokers)
         parties = dict.fromkeys((line.who, request.sent.peer))  # Some have no other name than their address.
         facts: dict[str, Node] = {
             "Result": e("bdi", line.text, class_=TEXT_CLASSES[line.result]),
@@ -227,31 +253,41 @@ class ConversationPage:
             "Records": records,
             "Duration": took(request),
             "Fault rules": "; ".join(request.faults),
-            "As a rule": e("code", rule_text(line)) if is_valid_incoming else "",
+            "As a rule": e("code", rule.python) if rule else "",
+            "In a shell": e("code", rule.command) if rule and rule.command else "",
         }
         yield e("h2", line.api, f" v{request.version}" if request.is_readable else "")
         yield e("dl", *(part for name, fact in facts.items() if fact for part in (e("dt", name), e("dd", fact))))
-        if self._can_send and is_valid_incoming:
+        if request.sent.is_incoming and request.is_readable and request.node_id in self.addresses_of_nodes:
             newest = ConversationAddress(page="requests", who=line.who, api=line.api)
-            button = e("button", "Send again", title="Send the same bytes to the controller again")
+            button = e("button", "Send again", title=f"Send the same bytes to node {request.node_id} again")
             yield e("form", button, method="post", action=f"again?at={number}", data_then=newest.link())
         yield from frame_tables(request)
 
-    def frame(self, number: int) -> bytes:
-        """Return the raw frame of the request with this number. Raises LinkError if it is no longer in memory."""
+    def request(self, number: int) -> Request:
+        """Return the request with this number. Raises LinkError if it is no longer in memory."""
         first, lines = self._kept
         if not first <= number < first + len(lines):
             raise LinkError("this request is no longer in memory")
-        return lines[number - first].request.sent.frame
+        return lines[number - first].request
 
 
 def _matching(lines: Sequence[Line], address: ConversationAddress) -> list[int]:
-    who, api, only, has_words = address.who, address.api, address.only, searcher(address.find)
+    who, api, only, search = address.who, address.api, address.only, Search(address.find)
     return [
         number
         for number, line in enumerate(lines)
-        if who in ("", line.who) and api in ("", line.api) and _is_chosen(line, only) and has_words(line)
+        if who in ("", line.who) and api in ("", line.api) and _is_chosen(line, only)
+        if not search or has_words(line, search)
     ]
+
+
+def _further(side: str, count: int, link: str) -> Element:
+    return e("li", e("a", f"{side} requests ", e("small", f"{count:,}"), href=link, class_=SERVED), class_="further")
+
+
+def _choices(lines: Iterable[Line]) -> Counter[str]:
+    return Counter(only for line in lines for only in _CHOICES if _is_chosen(line, only))
 
 
 def _row(
@@ -269,7 +305,7 @@ def _size(line: Line) -> int:
     return LINE_BYTES + len(line.subject) + len(line.request.sent.frame) + len(line.request.answer or b"")
 
 
-def _summary(first: int, lines: Sequence[Line]) -> _Summary:
+def _summary(version: int, lines: Sequence[Line]) -> _Summary:
     senders = Counter(line.who for line in lines)
     busiest = sorted(senders, key=lambda name: (_is_client(name), -senders[name]))
     named = sorted(busiest if len(busiest) <= LANES_MAX else busiest[: LANES_MAX - 1], key=_by_numbers)
@@ -285,10 +321,10 @@ def _summary(first: int, lines: Sequence[Line]) -> _Summary:
     labelled = [*lanes.items(), *([(f"{len(senders) - len(named):,} others", others)] if others else [])]
     times = axis(lambda number: lines[number].request.time_ms, len(lines))
     return _Summary(
-        lines=first + len(lines),
+        version=version,
         senders=senders,
         apis=Counter(line.api for line in lines),
-        choices=Counter(only for line in lines for only in _CHOICES if _is_chosen(line, only)),
+        choices=_choices(lines),
         timeline=e("div", *(lane(name, spans, len(lines), _TONES) for name, spans in labelled), times),
     )
 
@@ -354,12 +390,3 @@ def _select(name: str, all_of_them: str, counts: Counter[str], chosen: str) -> E
     }
     options = [e("option", text, value=value, selected=value == chosen) for value, text in texts.items()]
     return e("select", *options, name=name, aria_label=all_of_them)
-
-
-def rule_text(line: Line) -> str:
-    """Return Python code for a fault rule that reproduces this request's error, or holds the request if it had none."""
-    try:
-        error = next((name for name in line.request.errors if name in ErrorCode.__members__), None)
-    except ProtocolError:
-        error = None
-    return f"c.{description('on', line.api, broker=line.request.broker, error=error, hold=error is None)}"

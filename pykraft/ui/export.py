@@ -12,6 +12,7 @@ from pykraft.log_tools.reader import Progress
 from pykraft.ui.address import Address
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.page import View
+from pykraft.ui.paging import SERVED
 from pykraft.ui.site import document, policy_hash, static, style
 
 STEPS_MAX: Final = 500
@@ -56,6 +57,7 @@ def exported(page: Exportable[AddressT], progress: Progress) -> str:
         "nodes": nodes.found,
         "views": views,
         "first": min(steps),
+        "note": f"This file has only the latest {len(steps):,} of the {max(steps) + 1:,} entries" if min(steps) else "",
         "links": [addresses[0].link() for addresses in steps.values()],
     }
     data = msgspec.json.encode(content).decode().replace("<", r"\u003c")
@@ -94,7 +96,7 @@ class _Nodes:
         children = [
             seen[1] if seen else self.add(child)
             for child in node.children
-            if (seen := known(id(child))) or not _needs_pykraft(child)
+            if (seen := known(id(child))) or not self._needs_pykraft(child)
         ]
         number = self._number((node.tag, *attributes.items(), *children), (node.tag, attributes, children))
         self._seen[id(node)] = node, number
@@ -106,9 +108,9 @@ class _Nodes:
             self.found.append(entry)
         return number
 
-
-def _needs_pykraft(node: Node) -> bool:
-    if not isinstance(node, Element):
-        return False
-    is_form = node.tag == "select" or node.attributes.get("type") == "search"
-    return is_form or node.attributes.get("class") == "compare"
+    def _needs_pykraft(self, node: Node) -> bool:
+        if not isinstance(node, Element):
+            return False
+        if SERVED in node.attributes.get("class", "").split():
+            return node.attributes["href"] not in self._links
+        return node.tag == "select" or node.attributes.get("type") == "search"

@@ -11,6 +11,7 @@ from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.common.wording import and_more, counted
 from pykraft.controller.errors import ApiError
 from pykraft.journal.request import Request, decode_response_to_with_version, is_at_broker
+from pykraft.log.batch import read_header
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.protocol.fields import FieldBytes, FrameFields, request_fields, response_fields
 from pykraft.protocol.message import AnyStruct
@@ -93,14 +94,14 @@ def _words(name: str) -> list[Node]:
 def _record_rows(batches: bytes, depth: int) -> list[Element]:
     """Return table rows with the keys and values of the first RECORDS_MAX records, or no rows if decoding fails."""
     try:
-        records = [
-            *islice((each for batch in split_batches(batches) for each in decode_records(batch)), RECORDS_MAX + 1)
-        ]
+        found = split_batches(batches)
+        records = [*islice((each for batch in found for each in decode_records(batch)), RECORDS_MAX)]
+        left = sum(read_header(batch).record_count for batch in split_batches(batches)) - len(records)
     except (ApiError, ValueError):
         return []
     texts = [(f"record {each.offset}", f"key {data_text(each.key)}, value {data_text(each.value)}") for each in records]
-    if len(texts) > RECORDS_MAX:
-        texts[RECORDS_MAX:] = [("…", "more records")]
+    if left > 0:
+        texts.append(("…", and_more(left)))
     return [
         e("tr", e("th", name, scope="row", class_=f"depth-{depth}"), e("td", e("bdi", text), colspan=2))
         for name, text in texts

@@ -13,7 +13,7 @@ from functools import cache, lru_cache
 from itertools import islice, product
 from typing import Final, NamedTuple, TypeAlias
 
-from pykraft.common.wording import and_more, counted
+from pykraft.common.wording import counted
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
@@ -23,12 +23,13 @@ from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.formatting import TONES, UNFENCED, broker_state
 from pykraft.ui.address import ClusterAddress as Address
 from pykraft.ui.elements import Element, Node, e
+from pykraft.ui.paging import page_at, pager
 
 SQUARES_MAX: Final = 20_000
 """The most replicas on one page of the grid, unless a single topic has more."""
 TOPICS_MAX: Final = 30
 LISTED_MAX: Final = 200
-"""The most partitions that are listed in an expanded topic's table."""
+"""The most partitions on one page of an expanded topic's table."""
 PITCH: Final = 14
 """The distance in pixels from the start of one replica's square in the grid to the start of the next."""
 SIDE: Final = 10
@@ -92,7 +93,8 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
         return kept[key][1]
 
     chosen = _chosen(cluster, address)
-    shown = _page(chosen[address.skip :])
+    first = page_at(address.skip, len(chosen), TOPICS_MAX).start
+    shown = _page(chosen[first:])
     rows, heads = [], []
     by_id = tuple(sorted(brokers))  # Cells are cached in id order, since the column order often changes.
     order = [by_id.index(key) + 1 for key in brokers]
@@ -116,7 +118,9 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     if not chosen:
         nothing = "No topic matches the filter at this point." if image.topics_by_name else "There are no topics yet."
         yield e("p", nothing, class_="empty")
-    yield from _more(address, len(chosen), len(shown))
+    numbers = range(first, first + len(shown))
+    if pages := pager("Topics", numbers, len(chosen), TOPICS_MAX, lambda skip: address.link(skip=skip)):
+        yield pages
 
 
 def _chosen(cluster: Cluster, address: Address) -> list[TopicImage]:
@@ -139,17 +143,6 @@ def _page(topics: Iterable[TopicImage]) -> list[TopicImage]:
             break
         shown.append(topic)
     return shown
-
-
-def _more(address: Address, chosen: int, shown: int) -> Iterator[Element]:
-    end = address.skip + shown
-    if shown < chosen:
-        links = [e("span", f"Topics {address.skip + 1:,} to {end:,} of {chosen:,}")]
-        if address.skip:
-            links.append(e("a", "First", href=address.link(skip=0)))
-        if end < chosen:
-            links.append(e("a", "Next", href=address.link(skip=end)))
-        yield e("p", *links, class_="more")
 
 
 class _Head(NamedTuple):
@@ -192,7 +185,7 @@ def _rows(
 ) -> Iterator[Element]:
     """Yield a topic's row of the grid, and the details of its partitions if the user has expanded the topic."""
     is_open = topic.name == address.opened
-    link = address.link(opened="" if is_open else topic.name)
+    link = address.link(opened="" if is_open else topic.name, listed=0)
     name = e("a", e("bdi", topic.name), href=link, aria_expanded="true" if is_open else "false", title=topic.name)
     change = delta.topics.get(topic.id)
     changed: Collection[int] = () if change is None else change.partitions
@@ -306,8 +299,8 @@ def _listed(topic: TopicImage, changed: Collection[int], address: Address) -> El
     order = sorted(partitions)
     if len(order) > LISTED_MAX:
         order.sort(key=lambda number: len(partitions[number].isr) >= len(partitions[number].replicas))
-    rows = []
-    for number in order[:LISTED_MAX]:
+    rows, shown = [], page_at(address.listed, len(order), LISTED_MAX)
+    for number in order[shown.start : shown.stop]:
         state = partitions[number]
         leader = "none" if state.leader == NO_LEADER else str(state.leader)
         missing = [replica for replica in state.replicas if replica not in state.isr]
@@ -326,8 +319,8 @@ def _listed(topic: TopicImage, changed: Collection[int], address: Address) -> El
         )
     titles = ("Partition", "Leader", "Replicas", "In sync", "Under-replicated", "Leader epoch")
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in titles)))
-    left = len(order) - len(rows)
-    return e("div", e("table", head, e("tbody", *rows)), e("p", and_more(left)) if left else None)
+    pages = pager("Partitions", shown, len(order), LISTED_MAX, lambda listed: address.link(listed=listed))
+    return e("div", e("table", head, e("tbody", *rows)), pages)
 
 
 def _ids(brokers: Iterable[int]) -> str:

@@ -15,6 +15,8 @@ NAME_PERCENT_MIN: Final = 9.0
 """The smallest width, in percent of the timeline, at which a span is labelled with its text."""
 BAD_PERCENT_MIN: Final = 0.2
 """The minimum width of an error or warning span, in percent, so that a short outage stays visible in a long log."""
+LAST_PERCENT_MIN: Final = 0.8
+"""The minimum width of such a span at the end of the timeline, where the slider covers a part of it."""
 _KEPT: Final = ("bad", "warn")
 """The CSS classes of error and warning spans. Such spans are drawn even if very short, and on top of others."""
 DAY: Final = len("2024-05-01")
@@ -48,7 +50,9 @@ def lane(label: str, spans: Sequence[Span], size: int, tones: Mapping[str, str] 
             continue
         drawn_to = column
         x, width = 100 * start / size, 100 * (end - start) / size
-        width = max(width, BAD_PERCENT_MIN) if tone in _KEPT else width
+        if tone in _KEPT:
+            width = max(width, LAST_PERCENT_MIN if end == size else BAD_PERCENT_MIN)
+            x = min(x, 100 - width)
         shapes.append(e("rect", e("title", text), x=percent(x), width=percent(width), height="100%", class_=tone))
         if tones is None and width >= NAME_PERCENT_MIN:
             shapes.append(e("text", text, x=percent(x), dx=4, y="50%", dy="0.35em"))

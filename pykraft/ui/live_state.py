@@ -1,72 +1,43 @@
-"""Queries a running controller for live state that is not in its log: the lag of the quorum and of ZooKeeper."""
+"""Asks the controllers of a process for what is not in their logs: which of them leads, and how far others lag."""
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+import logging
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 import trio
 
-from pykraft.common import real_time
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import ZkMigrationState
-from pykraft.migration.operations import ZkOperation
-from pykraft.migration.znode_secrets import znode_text
-from pykraft.migration_tools import zk_survey as survey
-from pykraft.migration_tools.status import ZooKeeperFacts
-from pykraft.migration_tools.zk_comparison import missing_operations
+from pykraft.errors import PykraftError
+from pykraft.gate import KilledError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData, PartitionData
 from pykraft.raft.requests import describe_quorum
-from pykraft.server.migration.session import Migration
 from pykraft.server.node import Node
-from pykraft.server.scheduler import Scheduling
-from pykraft.zookeeper.errors import ZooKeeperError
-from pykraft.zookeeper.ops import get_data_many
-from pykraft.zookeeper.port import Check, Create, DataResult, Delete
-from pykraft.zookeeper.znodes import ZnodeError
 
-INTERVAL_S: Final = 1.0
-IDLE_S: Final = 5.0
-"""How long after the last page view the controller's full state is still polled.
-
-After that, only ZooKeeper's lag behind the metadata log is polled.
-"""
-ZOOKEEPER_SHARE: Final = 0.1
-"""The largest share of time spent on reading ZooKeeper, which takes seconds for a large cluster."""
-ZOOKEEPER_TIMEOUT_S: Final = 10.0
-ASK_TIMEOUT_S: Final = 2.0
-LAGS_KEPT_MAX: Final = 600
-COMPARED_MAX: Final = 100
-"""The most differing znodes that are shown next to the values from the metadata log."""
+log = logging.getLogger(__name__)
+T = TypeVar("T")
 
 
-class Znode(NamedTuple):
-    """A znode that differs from the metadata log: its stored and its expected data.
-
-    None means that the znode is absent.
-    """
-
-    path: str
-    stored: str | None
-    wanted: str | None
+class UnansweredError(PykraftError):
+    """No controller can answer a query of the UI. The message says why."""
 
 
-class ZooKeeperView(NamedTuple):
-    """The result of comparing ZooKeeper with the metadata log, for the migration page.
+class QueryRunner(Protocol):
+    """Runs a query in a controller's event loop, from another thread. The query must not take the loop's time."""
 
-    `differences` is the total count. `znodes` has the first few znodes that need a write. `explanations` describes the
-    first few other differences, such as a value in the log that a broker cannot parse.
-    """
+    def __call__(self, query: Callable[[Node], Awaitable[T]], /) -> T: ...
 
-    facts: ZooKeeperFacts | None = None
-    differences: int = 0
-    znodes: Sequence[Znode] = ()
-    problem: str = ""
-    explanations: Sequence[str] = ()
+
+class Source(NamedTuple):
+    """Identifies a controller's log for as long as the log only grows: within one start and one leader epoch."""
+
+    node_id: int
+    start: int
+    epoch: int
+    directory: Path
 
 
 class Lag(NamedTuple):
@@ -77,139 +48,66 @@ class Lag(NamedTuple):
 
 
 class LiveState(NamedTuple):
-    """A controller's live state.
+    """A controller's live state. `quorum` is None unless it leads, and `lag` is None unless it has ZooKeeper."""
 
-    `quorum` is None if the controller is not the leader. `zookeeper` is None unless a migration is being viewed.
-    """
-
-    quorum: PartitionData | None = None
-    zookeeper: ZooKeeperView | None = None
-    lags: Sequence[Lag] = ()
+    source: Source
+    address: str
+    quorum: PartitionData | None
+    lag: Lag | None
 
 
-StateQuery: TypeAlias = Callable[[Node], Awaitable[LiveState]]
-QueryRunner: TypeAlias = Callable[[StateQuery], LiveState | None]
-"""Runs a query in the controller's event loop, from another thread. Returns None if the controller is unavailable."""
-
-
-def query_runner(node: Node) -> Callable[[StateQuery], LiveState]:
+def query_runner(node: Node) -> QueryRunner:
     """Return a function with which other threads can query a node. Call this in the node's event loop."""
     token = trio.lowlevel.current_trio_token()
-    return lambda look: trio.from_thread.run(look, node, trio_token=token)
+
+    def run(query: Callable[[Node], Awaitable[T]]) -> T:
+        return trio.from_thread.run(query, node, trio_token=token)
+
+    return run
 
 
-class Watch:
-    """Polls a running controller's live state for the UI."""
+def ask_leader(runners: Mapping[int, QueryRunner], query: Callable[[Node], Awaitable[T]]) -> T:
+    """Run a query in the active controller, or in a follower if another process leads. Raises UnansweredError.
 
-    def __init__(self, ask: QueryRunner) -> None:
-        self._ask = ask
-        self.version = 0
-        self._present: LiveState | None = None
-        self._lags: deque[Lag] = deque(maxlen=LAGS_KEPT_MAX)
-        self._shown_s = float("-inf")
-        self._zookeeper_due_s = 0.0
-
-    def present(self) -> LiveState | None:
-        """Return the controller's state from the latest poll, or None if the full state is not being polled yet.
-
-        Each call starts or extends the polling of the full state for IDLE_S.
-        """
-        self._shown_s = real_time.monotonic()
-        return self._present
-
-    def read(self, on_more: Callable[[], None]) -> None:
-        """Poll the controller's live state until the controller exits."""
-        with suppress(EOFError, OSError):
-            while True:
-                real_time.sleep(INTERVAL_S)
-                self._look(on_more)
-
-    def _look(self, on_more: Callable[[], None]) -> None:
-        begun_s = real_time.monotonic()
-        is_shown = begun_s - self._shown_s < IDLE_S
-        reads_zookeeper = is_shown and begun_s >= self._zookeeper_due_s
-        state = self._ask(partial(look, is_shown=is_shown, reads_zookeeper=reads_zookeeper))
-        if state is None:
-            return
-        if reads_zookeeper:
-            ended_s = real_time.monotonic()
-            self._zookeeper_due_s = ended_s + (ended_s - begun_s) / ZOOKEEPER_SHARE
-        self._lags += state.lags
-        if not is_shown:
-            self._present = None
-            return
-        zookeeper = state.zookeeper or (self._present and self._present.zookeeper)
-        self._present = state._replace(lags=tuple(self._lags), zookeeper=zookeeper)
-        self.version += 1
-        on_more()
-
-
-async def look(node: Node, *, is_shown: bool, reads_zookeeper: bool) -> LiveState:
-    """Query a controller for its live state, such as how far ZooKeeper lags behind during a migration.
-
-    The quorum is described only if `is_shown` is set. The znodes are compared with the log only if `reads_zookeeper` is
-    set.
+    `runners` has the controllers of this process by id, also those that are down.
     """
-    migration = node.migration
-    lags = [] if migration is None else [Lag(node.services.now_ms(), migration.metrics.zk_write_behind_lag)]
-    quorum = await _quorum(node) if is_shown else None
-    zookeeper = None if migration is None or not reads_zookeeper else await _zookeeper(node, migration)
-    return LiveState(quorum, zookeeper, lags)
+    roles = {}
+    for node_id, run in [*runners.items()]:
+        with suppress(UnansweredError):
+            roles[node_id] = _answer(run, _role)
+    if not roles:
+        raise UnansweredError("No controller is up")
+    node_id = max(roles, key=lambda each: roles[each][:2])
+    is_active, _, leader_id = roles[node_id]
+    if not is_active and (leader_id is None or leader_id in runners):
+        raise UnansweredError("The quorum has no leader")
+    answer: T = _answer(runners[node_id], query)
+    return answer
 
 
-async def _quorum(node: Node) -> PartitionData | None:
-    response = await node.services.quorum.ask(describe_quorum(), 1, node.services.endpoint.name)
-    assert isinstance(response, DescribeQuorumResponseData)
-    partition = response.topics[0].partitions[0]
-    return partition if partition.error_code == ErrorCode.NONE else None
-
-
-async def _zookeeper(node: Node, migration: Migration) -> ZooKeeperView:
+def _answer(run: QueryRunner, query: Callable[[Node], Awaitable[Any]]) -> Any:
     try:
-        with trio.fail_after(ZOOKEEPER_TIMEOUT_S):
-            return await _compared(node, migration)
-    except trio.TooSlowError:
-        return ZooKeeperView(problem=f"ZooKeeper did not respond within {ZOOKEEPER_TIMEOUT_S:.0f} s.")
-    except (ZooKeeperError, ZnodeError) as error:
-        return ZooKeeperView(problem=f"ZooKeeper cannot be read: {error}")
-    except ApiError as error:
-        return ZooKeeperView(problem=f"Only the active controller writes to ZooKeeper: {error}")
+        return run(query)
+    except (KilledError, trio.Cancelled, trio.RunFinishedError):
+        raise UnansweredError("The controller has ended") from None
+    except Exception as error:  # No failure of the UI may stop a controller.
+        log.debug("the UI cannot read the controller's state: %r", error)
+        raise UnansweredError(str(error) or repr(error)) from None
 
 
-async def _compared(node: Node, migration: Migration) -> ZooKeeperView:
-    port, writer = migration.port, node.writer
-    state = await writer.read(lambda image: image.zk_migration_state)
-    before_copy = state is ZkMigrationState.PRE_MIGRATION
-    facts = await survey.zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=ASK_TIMEOUT_S)
-    if state is not ZkMigrationState.MIGRATION:
-        return ZooKeeperView(facts)
-    operations = await missing_operations(
-        port, partial(writer.read, scheduling=Scheduling.THREAD), migration.passwords, 0
+async def _role(node: Node) -> tuple[bool, int, int | None]:
+    return node.writer.is_active, node.services.quorum.epoch, node.services.quorum.leader_id
+
+
+async def look(node: Node) -> LiveState:
+    """Query a controller for its live state."""
+    services, migration = node.services, node.migration
+    response = await services.quorum.ask(describe_quorum(), 1, services.endpoint.name)
+    assert isinstance(response, DescribeQuorumResponseData)
+    quorum = response.topics[0].partitions[0]
+    return LiveState(
+        Source(services.config.node_id, id(node), services.quorum.epoch, services.log.directory),
+        node.address,
+        quorum if quorum.error_code == ErrorCode.NONE else None,
+        None if migration is None else Lag(services.now_ms(), migration.metrics.zk_write_behind_lag),
     )
-    wanted = _wanted(operations)
-    stored = await get_data_many(port, [*wanted])
-    znodes = [
-        Znode(path, _text(path, each.data) if isinstance(each, DataResult) else None, text)
-        for (path, text), each in zip(wanted.items(), stored, strict=True)
-    ]
-    explanations = [f"{each.subject}: {each.problem}" for each in operations if each.problem]
-    return ZooKeeperView(facts, len(operations), znodes, explanations=explanations[:COMPARED_MAX])
-
-
-def _wanted(operations: Sequence[ZkOperation]) -> dict[str, str | None]:
-    """Map each znode path to the data that `operations` would write there, or to None for a deletion.
-
-    At most COMPARED_MAX znodes are included. Change notification znodes are skipped.
-    """
-    found: dict[str, str | None] = {}
-    for operation in operations[:COMPARED_MAX]:
-        for op in operation.ops:
-            if isinstance(op, Check) or (isinstance(op, Create) and op.sequential):  # a notification for brokers
-                continue
-            if len(found) < COMPARED_MAX:
-                found[op.path] = None if isinstance(op, Delete) else _text(op.path, op.data)
-    return found
-
-
-def _text(path: str, data: bytes | None) -> str:
-    return "(no data)" if data is None else znode_text(path, data)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import takewhile
 from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
@@ -70,6 +71,10 @@ class Reading:
         self.version = 0
         self.is_done = False
         self.problem: str | None = None
+        self.doubt: str | None = None
+        """The reason why the newest entry may not be the present, such as a quorum without a leader."""
+        self.is_closed = False
+        """Set to end `run`."""
         self._task, self._percent = "", 0
         self._on_more: Callable[[], None] = lambda: None
 
@@ -87,6 +92,13 @@ class Reading:
 
         return report
 
+    def set_doubt(self, doubt: str | None) -> None:
+        """Set or remove the reason why the page may not show the present, and update the open pages."""
+        if doubt != self.doubt:
+            self.doubt = doubt
+            self.version += 1
+            self._on_more()
+
     def _meter(self, label: str | None) -> Element | None:
         if self.is_done or not self._task:
             return None
@@ -100,7 +112,7 @@ class Reading:
         """
         self._on_more = on_more
         try:
-            for entry in entries:
+            for entry in takewhile(lambda _: not self.is_closed, entries):
                 if entry is not None or not self.is_done:
                     self._publish(on_more, is_done=self.is_done or entry is None)
                 if entry is None:
@@ -133,16 +145,15 @@ class Reading:
             self._meter(f"Reading {self._task} "),
             self._links(address),
             e("p", e("bdi", self.name), class_="source", title=self.name),
-            e("p", self.problem, role="alert") if self.problem else None,
+            *(e("p", each, role="alert") for each in (self.doubt, self.problem) if each),
         )
 
-    def nothing(self, address: Address, version: int) -> View:
-        """Return the view for a page without entries, which shows the reading progress, an error,
+    def nothing(self, address: Address, version: int, reason: str | None = None) -> View:
+        """Return the view for a page without entries, which shows the `reason`, the reading progress, an error,
         or that it is empty.
         """
-        text = self.problem or (
-            "There are no entries." if self.is_done else f"Reading {self._task}" if self._task else "Reading …"
-        )
+        waiting = "There is no log to show." if self.doubt else f"Reading {self._task or '…'}"
+        text = reason or self.problem or ("There are no entries." if self.is_done else waiting)
         source = e("p", e("bdi", self.name), class_="source", title=self.name)
         nodes: list[Node] = [
             e(
@@ -151,6 +162,7 @@ class Reading:
                 self._meter(None),
                 self._links(address),
                 source,
+                e("p", self.doubt, role="alert") if self.doubt else None,
                 class_=None if self.is_done else "opening",
             )
         ]
@@ -167,7 +179,7 @@ class Reading:
 
 def hidden(address: Address, *left_out: str) -> Iterator[Element]:
     """Yield hidden form inputs that preserve the current URL parameters, except those in `left_out`."""
-    for name, value in address.fields(*left_out).items():
+    for name, value in address.fields("rest", *left_out).items():
         yield e("input", type="hidden", name=name, value=value)
 
 

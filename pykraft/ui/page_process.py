@@ -1,7 +1,7 @@
 """Serves a running controller's web UI from a separate process, so that an open page never blocks the event loop.
 
 That process reads the metadata log itself. It receives the recorded requests through one pipe, and queries the
-controller's other state through another.
+controllers' other state through two others.
 """
 
 from __future__ import annotations
@@ -11,29 +11,31 @@ import os
 import subprocess
 import sys
 import threading
-from bisect import bisect_left
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
-from operator import attrgetter
-from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
-import trio
+from msgspec.structs import replace
 
 from pykraft.common import real_time
-from pykraft.gate import KilledError
+from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.ui.clients_view import ClientsView
-from pykraft.ui.live_state import QueryRunner, query_runner
+from pykraft.ui.live_state import QueryRunner, UnansweredError, ask_leader, query_runner
 from pykraft.ui.serve import UiEndpoint
 
 log = logging.getLogger(__name__)
 
 SEND_INTERVAL_S: Final = 0.2
 CLIENTS_INTERVAL_S: Final = 0.5
+BUSY_SHARE: Final = 0.1
+"""The largest share of the brokers' time that collecting the data for the clients page may take."""
+WAITING_S: Final = 2.0
+"""How long a request that no fault rule delays may wait for its response before it is listed without one."""
 END_S_MAX: Final = 5.0
 """How long the web UI's child process may take to exit before it is killed."""
 
@@ -41,96 +43,97 @@ Clients: TypeAlias = Callable[[], ClientsView | None]
 """A function that returns the current data for a cluster's clients page."""
 
 
-class Shown(NamedTuple):
-    """Identifies the controller whose data the UI shows.
+Addresses: TypeAlias = Callable[[], Mapping[int, str]]
+"""A function that returns the plaintext listener of each node to which the UI may resend requests."""
 
-    `address` is the plaintext listener to which the UI can resend requests. Only a test controller provides one.
-    """
 
-    name: str
-    data_directory: Path
-    address: str | None = None
+class Update(NamedTuple):
+    """A message to the UI process: the new requests, the data for the clients page, and the nodes' addresses."""
+
+    requests: Sequence[Request]
+    clients: ClientsView | None
+    addresses: Mapping[int, str]
 
 
 def start_page_process(
-    place: UiEndpoint, shown: Shown, journal: Iterable[Request], ask: QueryRunner, clients: Clients | None = None
+    place: UiEndpoint,
+    name: str,
+    journal: Journal,
+    controllers: Mapping[int, QueryRunner],
+    clients: Clients | None = None,
+    addresses: Addresses | None = None,
 ) -> subprocess.Popen[bytes]:
     """Start the web UI in a child process, and hand it the listening sockets.
 
-    The child exits when its stdin closes, so it ends with this process. Each iteration of `journal` yields the latest
-    requests, oldest first. `ask` runs a query against the controller.
+    The child exits when its stdin closes, so it ends with this process. `controllers` has a way to query each
+    controller of this process, by id; the caller may update it.
     """
-    requests, their_requests = Pipe()
-    looks, their_looks = Pipe()
+    (updates, *looks), theirs = zip(*(Pipe() for _ in range(3)), strict=True)
     sockets = [listener.socket.detach() for listener in place.listeners]
-    fds = their_requests.fileno(), their_looks.fileno(), *sockets
+    fds = *(pipe.fileno() for pipe in theirs), *sockets
     code = f"import sys; sys.path[:] = {sys.path!r}; from pykraft.ui.live import main; main{fds}"
     process = subprocess.Popen(
         [sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, pass_fds=fds
     )
-    their_requests.close()
-    their_looks.close()
+    for pipe in theirs:
+        pipe.close()
     for fd in sockets:
         os.close(fd)
-    requests.send((shown, place.token, place.link, clients is not None))
-    threading.Thread(target=_send, args=(process, requests, journal, clients), name="ui-requests", daemon=True).start()
-    threading.Thread(target=_serve_queries, args=(looks, ask), name="ui-looks", daemon=True).start()
+    updates.send((name, place.token, place.link, clients is not None, addresses is not None))
+    arguments = process, updates, journal, clients, addresses or dict
+    threading.Thread(target=_send, args=arguments, name="ui-requests", daemon=True).start()
+    for pipe in looks:
+        threading.Thread(target=_serve_queries, args=(pipe, controllers), name="ui-looks", daemon=True).start()
     return process
 
 
 def _send(
-    process: subprocess.Popen[bytes], pipe: Connection, journal: Iterable[Request], clients: Clients | None
+    process: subprocess.Popen[bytes], pipe: Connection, journal: Journal, clients: Clients | None, addresses: Addresses
 ) -> None:
-    """Send completed requests to the UI process until it exits.
-
-    Any data for the clients page is sent before each batch, because the UI takes the topic names from it.
-    """
+    """Send updates to the UI process until it exits."""
     try:
-        for requests in completed_requests(journal):
-            if clients is not None and (view := clients()) is not None:
-                pipe.send(view)
-            pipe.send(requests)
-            real_time.sleep(SEND_INTERVAL_S if clients is None else CLIENTS_INTERVAL_S)
+        for requests in new_requests(journal):
+            begun_s = real_time.monotonic()
+            view = clients and clients()
+            pause_s = max(CLIENTS_INTERVAL_S, (real_time.monotonic() - begun_s) / BUSY_SHARE)
+            pipe.send(Update(requests, view, addresses()))
+            real_time.sleep(SEND_INTERVAL_S if clients is None else pause_s)
     except OSError:
         if process.wait():
             log.warning("the UI process exited with code %d; the controller keeps running", process.returncode)
 
 
-def completed_requests(journal: Iterable[Request]) -> Iterator[list[Request]]:
-    """Poll the journal on each iteration, and yield a list of the newly completed or abandoned requests."""
-    first, sent = 0, set[int]()
+def new_requests(journal: Journal) -> Iterator[list[Request]]:
+    """Poll the journal on each iteration, and yield the requests that have ended since, or that have begun to hang.
+
+    A request that hangs is yielded again when it ends.
+    """
+    last, waiting, hanging = 0, list[Request](), set[int]()
     while True:
-        kept = [*journal]
-        new = kept[bisect_left(kept, first, key=_NUMBER) :]
-        ended = [request for request in new if request.duration_s is not None]
-        found = [request for request in ended if request.number not in sent]
-        sent = {request.number for request in ended}
-        following = kept[-1].number + 1 if kept else first
-        first = next((request.number for request in new if request.number not in sent), following)
+        new = journal.after(last)
+        last = new[-1].number if new else last
+        polled, waiting, found = [*waiting, *new], [], []
+        for request in polled:
+            if request.duration_s is not None:
+                hanging.discard(request.number)
+                found.append(request)
+                continue
+            waiting.append(request)
+            is_hanging = request.faults or real_time.time_ms() - request.time_ms > WAITING_S * 1000
+            if is_hanging and request.number not in hanging:
+                hanging.add(request.number)
+                found.append(replace(request, answer=None, duration_s=None))  # It may end before it is sent.
         yield found
 
 
-_NUMBER: Final = attrgetter("number")
-
-
-def _serve_queries(pipe: Connection, ask: QueryRunner) -> None:
-    """Run the UI process's queries against the controller.
-
-    A failed query returns None and does not stop the controller.
-    """
-    try:
+def _serve_queries(pipe: Connection, controllers: Mapping[int, QueryRunner]) -> None:
+    """Run the UI process's queries against the active controller, and return each result or UnansweredError."""
+    with suppress(EOFError, OSError):
         while True:
-            query = pipe.recv()
             try:
-                state = ask(query)
-            except (KilledError, trio.Cancelled, trio.RunFinishedError):
-                state = None  # It stops, or starts again.
-            except Exception as error:
-                log.debug("the UI cannot read the controller's state: %r", error)
-                state = None
-            pipe.send(state)
-    except (EOFError, OSError):
-        return
+                pipe.send(ask_leader(controllers, pipe.recv()))
+            except UnansweredError as error:
+                pipe.send(error)
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
@@ -143,20 +146,21 @@ def end(process: subprocess.Popen[bytes]) -> None:
 
 
 async def run_with_pages(
-    shown: Shown,
+    name: str,
     address: tuple[str, int],
-    journal: Iterable[Request],
+    journal: Journal,
     run: Callable[[Emit, Callable[[Node], None]], Awaitable[None]],
     emit: Emit,
     clients: Clients | None = None,
 ) -> None:
     """Run a controller together with its web UI, and add the UI's link to the `ready` event.
 
-    `run` gets a callback for events, and one to call with the node after each start. Raises ListenError, and whatever
-    `run` raises.
+    `run` gets a callback for events, and one to call with each node after each of its starts. Raises ListenError,
+    and whatever `run` raises.
     """
     place = await UiEndpoint.at(*address)
-    ask: QueryRunner
+    controllers: dict[int, QueryRunner] = {}
+    lock = threading.Lock()  # The controllers of a quorum start in their own threads.
     process: subprocess.Popen[bytes] | None = None
 
     def report(event: str, **fields: object) -> None:
@@ -166,10 +170,10 @@ async def run_with_pages(
         emit(event, **fields)
 
     def on_start(node: Node) -> None:
-        nonlocal ask, process
-        ask = query_runner(node)
-        if process is None:
-            process = start_page_process(place, shown, journal, lambda look: ask(look), clients)
+        nonlocal process
+        with lock:
+            controllers[node.services.config.node_id] = query_runner(node)
+            process = process or start_page_process(place, name, journal, controllers, clients)
 
     try:
         await run(report, on_start)

@@ -11,6 +11,7 @@ from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Pro
 from pykraft.log_tools.diagnosis.report import Diagnosis
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.elements import Element, Node, e, shortened, with_code
+from pykraft.ui.paging import SERVED
 
 PROBLEMS_MAX: Final = 20
 TOPICS_MAX: Final = 4
@@ -82,7 +83,7 @@ def _summary(problems: Sequence[Problem]) -> Iterator[Element]:
 
 def _history(problem: Problem, address: ClusterAddress) -> Iterator[Node]:
     if (key := problem.subjects[0].broker) is not None:
-        yield from (" ", e("a", f"History of broker {key}", href=address.of_broker(key)))
+        yield from (" ", e("a", f"History of broker {key}", href=address.of_broker(key), class_=SERVED))
 
 
 def _members(problem: Problem, address: ClusterAddress) -> Iterator[Node]:

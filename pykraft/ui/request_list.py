@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import math
-import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -18,6 +17,7 @@ from pykraft.protocol.frame import decode_request_header
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.ui.elements import Element, e, shortened
 from pykraft.ui.lanes import percent
+from pykraft.ui.search import Search
 
 NO_RESPONSE: Final = "no response"
 UNREADABLE: Final = "invalid request"
@@ -38,7 +38,6 @@ RENAMED_MAX: Final = 100
 
 Each update costs a pass over all rows.
 """
-_TERM: Final = re.compile(r"(-?)((?:broker|controller|group|user) \S+|\S+)")
 
 
 class Line(NamedTuple):
@@ -128,25 +127,12 @@ class Envelopes:
                 yield inside[number], True
 
 
-def searcher(words: str) -> Callable[[Line], bool]:
-    """Return a predicate for the rows that contain all search `words`, ignoring case; `-word` excludes rows.
-
-    `broker 2` is one word, and a word that ends in a digit does not match a longer number.
-    """
-    terms = [
-        (not minus, re.compile(re.escape(term) + (r"(?!\d)" if term[-1].isdecimal() else "")).search)
-        for minus, term in _TERM.findall(words.lower())
-    ]
-
-    def matches(line: Line) -> bool:
-        request = line.request
-        client = (request.client_id or "") if line.api != UNREADABLE else ""
-        text = "\n".join(
-            (line.who, line.api, line.subject, line.text, client, receiver(request), *request.faults)
-        ).lower()
-        return all(is_wanted == bool(search(text)) for is_wanted, search in terms)
-
-    return matches if terms else lambda line: True
+def has_words(line: Line, search: Search) -> bool:
+    """Return whether a request's row matches the words of a search."""
+    request = line.request
+    client = (request.client_id or "") if line.api != UNREADABLE else ""
+    texts = line.who, line.api, line.subject, line.text, client, receiver(request), *request.faults
+    return search.matches("\n".join(texts), request.time_ms)
 
 
 def table(rows: Sequence[Element]) -> Element:

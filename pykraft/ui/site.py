@@ -40,7 +40,7 @@ _HEADERS: Final = {
 """The response headers that keep other sites from reading this server's content."""
 
 SendAgain: TypeAlias = Callable[[int], None]
-"""Resends the recorded request with the given number to the controller. Raises LinkError if it is unknown."""
+"""Resends the recorded request with the given number to the node that got it. Raises LinkError if it is unknown."""
 
 
 class Site:
@@ -62,7 +62,10 @@ class Site:
             raise MethodNotAllowedError("this page is read-only: use GET", ["GET"])
         match request.path:
             case ():
-                return await self._first(request.query)
+                try:
+                    return await self._first(request.query)
+                except HttpError as error:
+                    return _error_page(error)
             case ("view",):
                 return await self._in_thread(_json, self._page.show, request.query)
             case ("more",):
@@ -87,7 +90,7 @@ class Site:
         except LinkError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
         except OSError as error:
-            raise HttpError(HTTPStatus.GONE, f"the controller does not respond: {error}") from None
+            raise HttpError(HTTPStatus.GONE, f"the node does not respond: {error}") from None
 
     async def _first(self, query: Mapping[str, str]) -> Content:
         """Return the page's HTML, or a self-refreshing placeholder if its data is not read within FIRST_WAIT_S."""
@@ -118,6 +121,17 @@ def _json(view: View) -> Content:
 def _html(view: View) -> Content:
     text = document(view, e("style", style()), e("script", type="module", src="page.js"))
     return Content("text/html; charset=utf-8", text.encode(), _HEADERS | {"Content-Security-Policy": _policy()})
+
+
+def _error_page(error: HttpError) -> Content:
+    """Return the page for a link that a person has opened, and that cannot be shown."""
+    text = str(error)
+    head = e("header", e("h1", "This page cannot be shown"), e("a", "Open the newest state", href="?"))
+    view = View(
+        text, "?", 0, [head, e("section", e("p", f"{text[0].upper()}{text[1:]}.", class_="empty"), class_="main")]
+    )
+    headers = _HEADERS | {"Content-Security-Policy": _policy()}
+    return Content("text/html; charset=utf-8", document(view, e("style", style())).encode(), headers, error.status)
 
 
 @cache

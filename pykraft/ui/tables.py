@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import islice
 from typing import Final, NamedTuple
 
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
@@ -21,10 +20,14 @@ from pykraft.log_tools.formatting import (
     quota_text,
     resource_text,
 )
+from pykraft.ui.address import ClusterAddress
 from pykraft.ui.elements import Element, e
+from pykraft.ui.paging import page_at, pager
 from pykraft.ui.tracks import Election
 
 ROWS_MAX: Final = 500
+UNCUT_MAX: Final = 20
+"""A cell with a longer text may be cut, and so has a tooltip."""
 
 Row = tuple[str, ...]
 
@@ -48,22 +51,23 @@ class Table(NamedTuple):
     rows: Callable[[Moment], Iterable[Row]]
 
 
-def table(found: Table, moment: Moment) -> Iterator[Element]:
-    """Render a metadata table with its first ROWS_MAX rows."""
-    rows = [*islice(found.rows(moment), ROWS_MAX + 1)]
+def table(found: Table, moment: Moment, address: ClusterAddress) -> Iterator[Element]:
+    """Render a page of a metadata table."""
+    rows = [*found.rows(moment)]
     if not rows:
         yield e("p", f"No {found.title} at this moment.", class_="empty")
         return
+    shown = page_at(address.skip, len(rows), ROWS_MAX)
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in found.columns)))
-    body = e("tbody", *map(_row, rows[:ROWS_MAX]))
+    body = e("tbody", *map(_row, rows[shown.start : shown.stop]))
     yield e("div", e("table", head, body, class_="list"), class_="wide")
-    if len(rows) > ROWS_MAX:
-        yield e("p", f"Only the first {ROWS_MAX} rows are shown; `pykraft log image` prints all.", class_="more")
+    if pages := pager("Rows", shown, len(rows), ROWS_MAX, lambda skip: address.link(skip=skip)):
+        yield pages
 
 
 @lru_cache(4 * ROWS_MAX)
 def _row(row: Row) -> Element:
-    return e("tr", *(e("td", e("bdi", text)) for text in row))
+    return e("tr", *(e("td", e("bdi", text), title=text if len(text) > UNCUT_MAX else None) for text in row))
 
 
 def _configs(moment: Moment) -> Iterator[Row]:

@@ -57,7 +57,7 @@ def test_the_delta_between_two_points_in_a_logs_history_has_only_the_net_changes
     found = History()
     size = len([*whole(found, StoredLog.at(DATA / "replay" / release))])
     for first, last in itertools.combinations(range(0, size, 5), 2):
-        between = found.between(first, last)
+        _, between = found.between(first, last)
         changed = MetadataDelta()
         for step in found.steps(first + 1, last):
             changed.merge(step.delta)

@@ -13,6 +13,7 @@ try:
 except ModuleNotFoundError as error:
     raise ImportError("`tools/setup fast` leaves out Playwright: run `tools/test integration tests/ui`") from error
 
+from tests.ui.person import LAPTOP
 from tools.manual.screenshots import browser_path, launched, serving
 
 # How long a condition may take on a machine that does other things, too.
@@ -53,7 +54,7 @@ def open_page(browser: Browser, serve: Serve) -> Iterator[Open]:
     with ExitStack() as stack:
 
         def open_one(link: str, **options: Any) -> Page:
-            context = browser.new_context(**{"viewport": {"width": 1440, "height": 900}, **options})
+            context = browser.new_context(**{"viewport": LAPTOP, **options})
             stack.callback(context.close)
             page = context.new_page()
             page.on("pageerror", lambda error: errors.append(str(error)))

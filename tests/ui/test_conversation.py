@@ -6,10 +6,12 @@ import base64
 import re
 import tracemalloc
 from contextlib import closing
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
 
+from pykraft.common import real_time
 from pykraft.journal.file import JournalFile, read_journal
 from pykraft.journal.request import Request
 from pykraft.journal.text import one_line
@@ -21,7 +23,7 @@ from pykraft.ui import conversation_page
 from pykraft.ui.conversation_page import ConversationPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
-from pykraft.ui.page_process import completed_requests
+from pykraft.ui.page_process import new_requests
 from tests.journal.frames import exchange
 from tests.log_tools.samples import DATA
 
@@ -65,17 +67,21 @@ def test_many_small_requests_do_not_push_the_request_page_far_over_its_memory_li
     assert taken < 1.5 * memory_max
 
 
-def test_a_request_is_listed_only_once_it_has_completed() -> None:
-    with JOURNAL.open("rb") as stream:
-        first, second, third = [*read_journal(stream, str(JOURNAL))][:3]
-    took_s, second.duration_s = second.duration_s, None
-    kept = [first, second]
-    found = completed_requests(kept)
-    assert [next(found), next(found)] == [[first], []]
-    kept.append(third)
-    assert next(found) == [third]
-    second.duration_s = took_s
-    assert [next(found), next(found)] == [[second], []]
+def test_a_request_is_sent_to_the_page_when_it_ends_and_also_while_it_hangs() -> None:
+    quick, held, slow = requests = [exchange("Metadata", 12, {}) for _ in range(3)]
+    for number, request in enumerate(requests, 1):
+        request.number, request.duration_s, request.time_ms = number, None, real_time.time_ms() + 600_000
+    held.faults.append("on('Metadata', hold=True)")
+    found = new_requests(SimpleNamespace(after=lambda number: requests[number:]))
+
+    def sent():
+        return [(each.number, each.duration_s) for each in next(found)]
+
+    assert [sent(), sent()] == [[(2, None)], []]
+    slow.time_ms, quick.duration_s = 0, 0.1
+    assert sent() == [(1, 0.1), (3, None)]
+    held.duration_s = 5
+    assert [sent(), sent()] == [[(2, 5)], []]
 
 
 def shown(requests, **query):
@@ -143,6 +149,12 @@ def test_a_journals_timeline_labels_client_requests_by_client_id_and_replica_fet
     assert re.findall(r'class="label" title="([^"]*)"', shown(stored)) == ["broker 3", "checkout"]
     assert rows(shown(stored, find="broker 2 checkout")) == [("→", "Produce")]
     assert "checkout   → Produce v9 at broker 2: ok" in one_line(stored[0])
+
+
+def test_a_brokers_client_whose_id_is_a_number_is_not_called_a_broker():
+    request = exchange("Produce", 9, {}, client_id="1", broker_id=2)
+    request.node_id = 2
+    assert re.findall(r'class="label" title="([^"]*)"', shown([request])) == ["1"]
 
 
 def test_a_controllers_fetches_and_votes_share_one_timeline_lane():

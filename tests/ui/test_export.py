@@ -12,7 +12,7 @@ from pykraft.cli.main import main
 from pykraft.ui import export
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
 from tests.ui.conftest import Open
-from tests.ui.slider import slide
+from tests.ui.person import follow, slide
 
 
 @pytest.mark.integration
@@ -23,9 +23,9 @@ def test_an_exported_page_can_step_back_through_the_log(tmp_path: Path, open_pag
     expect(page.locator("header")).to_contain_text("Change 33 of 33")
     slide(page, 22)
     expect(page.locator(".grid")).to_contain_text("controlled shutdown")
-    page.get_by_role("link", name="Offline 1").click()
+    follow(page, "Offline 1")
     expect(page.locator(".grid tbody th")).to_have_text([re.compile("topic-1")])
-    page.get_by_role("link", name="ACLs").click()
+    follow(page, "ACLs")
     page.keyboard.press("ArrowLeft")
     expect(page.locator("header")).to_contain_text("Change 22 of 33")
     expect(page.locator(".list")).to_contain_text("User:alice")
@@ -46,7 +46,8 @@ def test_an_export_over_the_size_limit_keeps_only_the_latest_metadata_changes(
     page = open_page(path.as_uri())
     slide(page, 0)
     expect(page.locator("header")).to_contain_text("Change 13 of 17")
-    expect(page.locator(".moments a[href]")).to_have_count(5)
+    expect(page.locator(".moments a")).to_have_count(5)
+    expect(page.get_by_text("This file has only the latest 5 of the 17")).to_be_in_viewport()
 
 
 @pytest.mark.integration
@@ -69,12 +70,12 @@ def test_an_exported_journal_can_be_anonymised_and_browsed(tmp_path: Path, open_
         for name in ("orders", "alice", "127.0.0.1", journal):
             assert (name in text) != bool(anonymise)
     page = open_page(path.as_uri())
-    page.get_by_role("link", name="Errors 2").click()
+    follow(page, "Errors 2")
     expect(page.locator(".exchange dl")).to_contain_text("TOPIC_ALREADY_EXISTS")
     expect(page.locator(".fields").first).to_contain_text("topic-1")
     page.keyboard.press("Home")
     slide(page, 9)
-    page.get_by_role("link", name="All").click()
+    follow(page, "All")
     expect(page.locator(".exchange h2").first).to_have_text("BrokerRegistration v4")
 
 

@@ -27,6 +27,7 @@ from pykraft.protocol.messages.create_topics_response import CreateTopicsRespons
 from pykraft.testing import Controller
 from pykraft.transport import BlockingConnection
 from tests.ui.conftest import Open
+from tests.ui.person import follow
 
 pytestmark = pytest.mark.integration
 
@@ -102,8 +103,8 @@ def test_the_page_shows_a_registration_with_the_wrong_cluster_id(
     controller: Controller, broker: Broker, page: Page
 ) -> None:
     broker.register("another-cluster-000000")
-    page.get_by_role("link", name="Requests").click()
-    page.get_by_role("link", name="Errors 1").click()
+    follow(page, "Requests")
+    follow(page, "Errors 1")
     expect(page.locator(".exchange dl")).to_contain_text("INCONSISTENT_CLUSTER_ID")
     assert field(page, "clusterId") == "another-cluster-000000"
 
@@ -114,7 +115,7 @@ def test_the_page_shows_why_a_broker_that_never_fetches_stays_fenced(
     broker.register(controller.cluster_id)
     broker.heartbeat(offset=0)
     expect(page.locator(".grid")).to_contain_text("starting")
-    page.get_by_role("link", name="Requests").click()
+    follow(page, "Requests")
     expect(page.locator(".exchange dl")).to_contain_text("ok, stays fenced")
     assert field(page, "currentMetadataOffset") == "0"
     assert field(page, "brokerEpoch") == str(broker.epoch)
@@ -129,7 +130,7 @@ def test_the_page_shows_an_alter_partition_with_a_stale_leader_epoch(
     controller.fence(BROKER)
     broker.heartbeat(offset=broker.epoch)
     broker.alter(topic_id, leader_epoch=0)
-    page.get_by_role("link", name="Requests").click()
-    page.get_by_role("link", name="Errors 1").click()
+    follow(page, "Requests")
+    follow(page, "Errors 1")
     expect(page.locator(".exchange dl")).to_contain_text("FENCED_LEADER_EPOCH")
     assert field(page, "leaderEpoch") == "0"

@@ -23,6 +23,7 @@ from pykraft.ui.page import Reading
 from tests.log_tools.logs import INCIDENT, Log, broker, change, topic
 from tests.log_tools.partition_logs import TOPIC_ID, random_batches, with_topic
 from tests.log_tools.samples import DATA, SEGMENT, TIMESTAMP_MS
+from tests.ui.person import click, follow, write
 from tests.ui.readable import check_readable
 
 LAPTOP = {"width": 1280, "height": 720}
@@ -46,16 +47,16 @@ def test_the_offline_partition_is_the_first_problem_and_links_to_its_history(ser
     expect(cause).to_be_in_viewport(ratio=1)
     expect(page.get_by_text("Before any repair: Start or restart broker 15 only")).to_be_in_viewport(ratio=1)
     check_readable(page)
-    cause.get_by_role("link", name="orders-7").click()
+    click(cause.get_by_role("link", name="orders-7"))
     listed = page.locator(".moments")
     expect(listed).to_contain_text("History of orders-7")
     expect(listed).to_contain_text("orders-7: leader 15 → none")
     expect(listed).not_to_contain_text("orders-6")
-    page.locator(".grid").get_by_role("link", name="Broker 15").click()
-    expect(listed.locator("li").last).to_contain_text(re.compile("Broker 15 fenced.*2 partitions went offline"))
-    page.get_by_role("link", name="Close").click()
+    click(page.locator(".grid").get_by_role("link", name="Broker 15"))
+    expect(listed.locator("li", has_text="Broker 15 fenced").last).to_contain_text("2 partitions went offline")
+    follow(page, "Close")
     expect(listed).not_to_contain_text("History of")
-    page.get_by_label("Search").press_sequentially("UNCLEAN")
+    write(page.get_by_label("Search"), "UNCLEAN")
     expect(listed.locator("li")).to_have_text([re.compile("audit.log-0: unclean election")])
 
 

@@ -18,8 +18,8 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
 from tests.log_tools.samples import DATA
 from tests.ui.conftest import Open, Serve
+from tests.ui.person import choose, follow, slide, write
 from tests.ui.readable import check_readable
-from tests.ui.slider import slide
 from tools.manual.screenshots import serving
 
 pytestmark = pytest.mark.integration
@@ -35,7 +35,7 @@ def link() -> Iterator[str]:
 
 def test_the_errors_link_lists_the_failed_requests(link: str, open_page: Open) -> None:
     page = open_page(link)
-    page.get_by_role("link", name="Errors 2").click()
+    follow(page, "Errors 2")
     expect(page.locator(".lines li")).to_contain_text(["FENCED_LEADER_EPOCH", "TOPIC_ALREADY_EXISTS"])
     expect(page.locator(".exchange")).to_contain_text("36 TOPIC_ALREADY_EXISTS")
 
@@ -51,15 +51,15 @@ def test_the_request_view_shows_each_fields_value_and_encoded_bytes(link: str, o
 
 def test_requests_can_be_filtered_by_api_and_by_error(link: str, open_page: Open) -> None:
     page = open_page(link)
-    page.get_by_label("All APIs").select_option("CreateTopics")
+    choose(page.get_by_label("All APIs"), "CreateTopics")
     expect(page.locator(".lines li")).to_have_count(2)
-    page.get_by_role("link", name="Errors").click()
+    follow(page, "Errors")
     expect(page.locator(".lines li")).to_have_count(1)
 
 
 def test_a_search_finds_the_requests_of_a_user(link, open_page):
     page = open_page(link)
-    page.get_by_label("Search").fill("alice -acls")
+    write(page.get_by_label("Search"), "alice -acls")
     expect(page.locator(".lines .api")).to_have_text(["→ AlterClientQuotas", "→ AlterUserScramCredentials"])
     expect(page).to_have_url(re.compile("find=alice"))
 
@@ -74,7 +74,7 @@ def test_error_names_are_not_truncated_at_any_width(width, link, open_page):
 
 def test_the_journal_page_works_without_javascript(link: str, open_page: Open) -> None:
     page = open_page(link, java_script_enabled=False)
-    page.get_by_label("All APIs").select_option("CreateAcls")
+    page.get_by_label("All APIs").press_sequentially("CreateAcls")
     page.get_by_role("button", name="Show", exact=True).click()
     expect(page.locator(".exchange h2").first).to_have_text("CreateAcls v3")
 

@@ -23,6 +23,7 @@ from tests.support.command import started
 from tests.support.proxies import open_directly
 from tests.support.waiting import until
 from tests.ui.conftest import Open
+from tests.ui.person import choose, click, follow
 
 
 @pytest.mark.integration
@@ -33,9 +34,9 @@ def test_the_live_page_links_each_change_to_the_request_that_caused_it(open_page
         host, _, port = c.address.rpartition(":")
         with running([SimulatedBroker(2, c.cluster_id, (host, int(port)))]):
             expect(page.locator(".moments")).to_contain_text("Broker 2 unfenced")
-            page.get_by_role("link", name="by BrokerRegistration of broker 2").click()
+            follow(page, "by BrokerRegistration of broker 2")
             expect(page.locator(".exchange h2").first).to_contain_text("BrokerRegistration")
-            page.locator(".exchange dl a").click()
+            click(page.locator(".exchange dl a"))
             expect(page.locator(".moments [aria-current]")).to_contain_text("Broker 2 registered")
         page.goto("about:blank")
 
@@ -54,11 +55,11 @@ def test_a_live_update_during_navigation_does_not_undo_the_click(open_page: Open
         page.route("**/view?*page=requests*", lambda route: routes.append(route), times=1)
         page.goto(c.ui())
         news = held(1)
-        page.get_by_role("link", name="Requests").click()
-        click = held(2)
+        follow(page, "Requests")
+        clicked = held(2)
         with page.expect_event("requestfinished"):
             news.fulfill(json={"version": "later"})
-        click.continue_()
+        clicked.continue_()
         held(3)  # The page asks for news again when it has shown everything.
         expect(page.get_by_role("link", name="Requests")).to_have_attribute("aria-current", "page")
         page.goto("about:blank")
@@ -72,8 +73,8 @@ def test_the_errors_view_shows_why_a_brokers_registration_was_rejected(open_page
         foreign = "A" * len(c.cluster_id)
         with suppress(SimulatedBrokerError), running([SimulatedBroker(2, foreign, (host, int(port)))]):
             c.wait_request("BrokerRegistration", broker=2, timeout_s=30)
-        page.get_by_role("link", name="Requests").click()
-        page.get_by_role("link", name="Errors").click()
+        follow(page, "Requests")
+        follow(page, "Errors")
         expect(page.locator(".exchange dl")).to_contain_text("INCONSISTENT_CLUSTER_ID")
         expect(page.locator(".fields").first).to_contain_text(foreign)
         page.goto("about:blank")
@@ -86,9 +87,9 @@ def test_a_request_can_be_sent_again(open_page: Open) -> None:
         host, _, port = c.address.rpartition(":")
         with running([SimulatedBroker(2, c.cluster_id, (host, int(port)))]):
             c.wait_event("broker_unfenced", broker_id=2)
-        page.get_by_label("All APIs").select_option("BrokerRegistration")
+        choose(page.get_by_label("All APIs"), "BrokerRegistration")
         expect(page.locator(".lines li")).to_have_count(1)
-        page.get_by_role("button", name="Send again").click()
+        click(page.get_by_role("button", name="Send again"))
         expect(page.locator(".lines li")).to_have_count(2)
         expect(page.locator(".lines [aria-current]")).to_contain_text("ok")
         assert len(c.requests("BrokerRegistration", broker=2)) == 2
@@ -101,7 +102,7 @@ def test_the_elections_page_shows_the_leader_and_who_voted_for_it(kraft_quorum: 
     killed = kraft_quorum.kill_leader()
     leader = kraft_quorum.wait_leader(other_than=killed)
     page = open_page(leader.ui())
-    page.get_by_role("link", name="Elections").click()
+    follow(page, "Elections")
     expect(page.locator(".replicas tbody tr")).to_have_count(3)
     newest = page.locator(".list:not(.replicas) tbody tr").first.locator("td")
     expect(newest.nth(0)).to_have_text(str(leader.leader_epoch))
@@ -133,13 +134,13 @@ def test_the_ui_needs_a_token_on_every_address(host: str, tmp_path: Path) -> Non
         refused.value.close()
 
 
-def test_a_view_rendered_while_new_data_arrives_has_an_older_version_than_that_data(tmp_path, monkeypatch):
-    pages = LivePages(page_process.Shown("controller 1", tmp_path), iter(()), lambda look: None)
+def test_a_view_rendered_while_new_data_arrives_has_an_older_version_than_that_data(monkeypatch):
+    pages = LivePages("pykraft", iter(()), None, None, has_clients=False)
     show = ClusterPage.show
 
     def show_while_news_arrive(page, query):
         view = show(page, query)
-        pages.read_requests(lambda: None)
+        pages.reads[1](lambda: None)
         return view
 
     monkeypatch.setattr(ClusterPage, "show", show_while_news_arrive)

@@ -15,8 +15,8 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, batches, recorded
 from tests.ui.conftest import Open, Serve
+from tests.ui.person import click, follow, slide, write
 from tests.ui.readable import check_readable
-from tests.ui.slider import slide
 from tools.manual.screenshots import serving
 
 pytestmark = pytest.mark.integration
@@ -52,7 +52,7 @@ def test_all_panels_follow_the_slider(link: str, open_page: Open) -> None:
 def test_the_url_preserves_the_selected_offset_and_filter(link: str, open_page: Open) -> None:
     page = open_page(link)
     slide(page, SHUTDOWN_STEP)
-    page.get_by_role("link", name="Offline 1").click()
+    follow(page, "Offline 1")
     expect(page.locator(".grid tbody th")).to_have_text([re.compile("topic-1")])
     expect(page).to_have_url(re.compile(r"\?at=86&only=leaderless$"))
     other = open_page(page.url)
@@ -75,14 +75,14 @@ def test_arrow_keys_step_between_changes(link: str, open_page: Open) -> None:
     expect(page.locator("header")).to_contain_text("Change 22 of 33")
     page.keyboard.press("ArrowRight")
     expect(page.locator("header")).to_contain_text("Change 23 of 33")
-    page.get_by_label("Topic").press_sequentially("c-3")
+    write(page.get_by_label("Topic"), "c-3")
     expect(page.locator(".grid tbody th")).to_have_text([re.compile("topic-3")])
     assert page.get_by_label("Topic").input_value() == "c-3"
 
 
 def test_clicking_a_topic_shows_its_partitions(link: str, open_page: Open) -> None:
     page = open_page(link + "?at=86")
-    page.get_by_title("topic-2", exact=True).click()
+    click(page.get_by_title("topic-2", exact=True))
     row = page.locator(".opened tbody tr").first
     expect(row.locator("td")).to_have_text(["0", "2 0", "0", "2", "1"])
 
@@ -93,7 +93,7 @@ def test_clicking_a_topic_shows_its_partitions(link: str, open_page: Open) -> No
 )
 def test_configs_quotas_acls_and_nodes_each_have_a_table(tab: str, shown: str, link: str, open_page: Open) -> None:
     page = open_page(link)
-    page.get_by_role("navigation").get_by_role("link", name=tab).click()
+    click(page.get_by_role("navigation").get_by_role("link", name=tab))
     expect(page.locator(".list")).to_contain_text(shown)
 
 
@@ -108,19 +108,19 @@ def test_the_log_page_works_without_javascript(link: str, open_page: Open) -> No
 
 def test_the_compare_view_shows_the_changes_between_two_log_positions(link: str, open_page: Open) -> None:
     page = open_page(link + "?at=60")
-    page.get_by_role("link", name="Compare").click()
+    follow(page, "Compare")
     expect(page.locator(".moments")).to_contain_text("Choose the point to compare with")
     slide(page, SHUTDOWN_STEP)
     compared = page.locator(".between")
     expect(compared).to_contain_text("From 09:29:49.942 to 09:29:50.196")
-    expect(compared).to_contain_text("topic-1-0: leader 2 → none")
-    expect(compared).to_contain_text("ACL removed: User:alice allow read, topic topic-1")
+    expect(compared).to_contain_text(re.compile("topic-1-0.*leader: 2 → -1"))
+    expect(compared).to_contain_text(re.compile("User:alice allow read, topic topic-1.?removed"))
     expect(page).to_have_url(re.compile(r"\?at=86&since=60$"))
     other = open_page(page.url)
-    expect(other.locator(".between")).to_contain_text("Broker 2 in controlled shutdown")
+    expect(other.locator(".between")).to_contain_text(re.compile("broker 2.?inControlledShutdown: false → true"))
     slide(other, 0)
-    expect(other.locator(".between")).to_contain_text("Broker 1 registered, unfenced")
-    page.get_by_role("link", name="Close").click()
+    expect(other.locator(".between")).to_contain_text(re.compile("broker 1.?added"))
+    follow(page, "Close")
     expect(page.locator(".moments")).to_contain_text("What happened")
 
 
@@ -140,7 +140,7 @@ def test_the_demos_log_shows_its_migration_stages(serve: Serve, open_page: Open)
     slide(page, 84)
     expect(page.locator(".main")).to_contain_text("The migration is complete")
     expect(stage).to_contain_text("brokers 0, 1, 2 are in KRaft mode")
-    page.get_by_role("navigation").get_by_role("link", name="Partitions").click()
+    click(page.get_by_role("navigation").get_by_role("link", name="Partitions"))
     expect(page.locator(".grid")).to_contain_text("lab-java")
     check_readable(page)
 
@@ -179,7 +179,7 @@ def test_html_in_topic_names_is_escaped(tmp_path: Path, serve: Serve, open_page:
         page = open_page(link + query)
         expect(page.locator(".main")).to_contain_text(HOSTILE["markup"])
         page.keyboard.press("ArrowLeft")  # from here on the script makes the page
-        page.get_by_role("navigation").get_by_role("link", name="Partitions").click()
+        click(page.get_by_role("navigation").get_by_role("link", name="Partitions"))
         page.get_by_role("link", name="<script>").first.hover()
         page.get_by_role("link", name="onmouseover").first.hover()
         assert page.title() == str(tmp_path)

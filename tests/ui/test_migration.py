@@ -10,6 +10,7 @@ from playwright.sync_api import expect
 from tests.faults.migrating_cluster import MigratingCluster
 from tests.ui.conftest import Open
 from tests.ui.migrating import in_dual_write, write
+from tests.ui.person import click
 from tests.ui.readable import check_readable
 
 pytestmark = pytest.mark.integration
@@ -25,7 +26,7 @@ def test_the_migration_tab_shows_next_steps_and_differences_in_zookeeper(
     cluster: MigratingCluster, open_page: Open
 ) -> None:
     page = open_page(cluster.c.ui())
-    page.get_by_role("navigation").get_by_role("link", name="Migration").click()
+    click(page.get_by_role("navigation").get_by_role("link", name="Migration"))
     stages = page.locator(".stages")
     expect(stages).to_contain_text("controller 3000 writes to ZooKeeper, 0 records behind")
     expect(stages).to_contain_text("process.roles=broker")

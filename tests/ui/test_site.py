@@ -17,9 +17,8 @@ from pykraft.log_tools.reader import StoredLog
 from pykraft.server.http import HttpError, HttpRequest
 from pykraft.ui.changes import Changes
 from pykraft.ui.cluster_page import ClusterPage
-from pykraft.ui.conversation_page import rule_text
+from pykraft.ui.fault_rule import suggested_rule
 from pykraft.ui.page import Reading
-from pykraft.ui.request_list import LineReader
 from pykraft.ui.site import MORE_WAIT_S_MAX, Site
 from tests.log_tools.samples import DATA, SEGMENT, recorded
 
@@ -44,7 +43,7 @@ async def site(log: Path) -> Site:
         ("POST", (), {}, "405 .* use GET"),
         ("GET", ("etc",), {}, "404"),
         ("GET", ("..", "site.py"), {}, "404"),
-        ("GET", (), {"at": "yesterday"}, "400 this link does not work"),
+        ("GET", ("view",), {"at": "yesterday"}, "400 this link does not work"),
         ("GET", ("view",), {"at": str(2**70)}, "400"),
         ("GET", ("view",), {"skip": "-5"}, "400"),
         ("GET", ("view",), {"tab": "<script>"}, "400"),
@@ -82,6 +81,6 @@ def test_the_fault_rule_that_the_ui_suggests_for_a_request_matches_that_request(
     rules = Rules()
     with path.open("rb") as stream:
         for request in read_journal(stream, str(path)):
-            text = rule_text(LineReader().read(request))
+            text = suggested_rule(request, {}, has_brokers=False).python
             rule = eval(text, {"c": SimpleNamespace(on=partial(request_rule, rules))})
             assert rule.match(request), text

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -16,17 +16,13 @@ from pykraft.cli.pipes import only_prints
 from pykraft.common.documents import read_json
 from pykraft.common.progress import Bar
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.difference import ABSENT, Difference, differences
+from pykraft.log_tools.difference import ABSENT, Difference
+from pykraft.log_tools.image_diff import image_differences
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.reader import StoredLog
-from pykraft.log_tools.secrets import has_hidden_secrets, is_hidden, json_without_secrets
+from pykraft.log_tools.secrets import has_hidden_secrets, json_without_secrets
 from pykraft.log_tools.until import image_at, warn_of_open_transaction, warn_of_partial_topic
-
-# Every record changes these, so they do not count as a difference.
-_MOVES_ALWAYS: Final = (("offset",), ("epoch",))
-# A snapshot has -1 for the broker that got the last block of producer ids.
-_NOT_IN_SNAPSHOTS: Final = (("producerIds", "brokerId"), ("producerIds", "brokerEpoch"))
 
 
 def add_image(parser: argparse.ArgumentParser) -> None:
@@ -97,16 +93,12 @@ def run_diff(options: argparse.Namespace) -> int:
     images, logs = zip(*(_image(options, str(each)) for each in (options.left, options.right)), strict=True)
     if any(has_hidden_secrets(each) for each in images):
         say("Not compared: the values of secrets, which a saved image or a dump hides. Name the binary logs for that")
-    for path, left, right in differences(*images):
-        if ABSENT not in (left, right) and (is_hidden(path, left) or is_hidden(path, right)):
-            continue
-        if path not in _MOVES_ALWAYS and not (path in _NOT_IN_SNAPSHOTS and -1 in (left, right)):
-            code = CHECK_FAILED
-            shown = Difference(path, json_without_secrets(path, left), json_without_secrets(path, right))
-            if options.json:
-                print(_as_json(shown))
-            else:
-                _print_text(shown, paint)
+    for difference in image_differences(*images):
+        code = CHECK_FAILED
+        if options.json:
+            print(_as_json(difference))
+        else:
+            _print_text(difference, paint)
     for log in filter(None, logs if code == DONE else ()):
         log.require_whole("cannot tell whether the images are equal")
     return code

@@ -82,11 +82,9 @@ async def serve(options: argparse.Namespace) -> None:
             if options.ui is None:
                 nursery.start_soon(run, emit)
             else:
-                from pykraft.ui.page_process import Shown, run_with_pages
+                from pykraft.ui.page_process import run_with_pages
 
-                nursery.start_soon(
-                    run_with_pages, Shown("replay", directory / "served"), options.ui, journal, run, emit
-                )
+                nursery.start_soon(run_with_pages, "replay", options.ui, journal, run, emit)
 
 
 def _settings(options: argparse.Namespace, recorded: StoredLog, hosts: dict[str, str]) -> ReplaySettings:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import tempfile
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -66,25 +65,15 @@ def _show_live(options: argparse.Namespace, page: ClusterPage, reading: Reading,
 
     If an error has stopped the updates, it is raised at the end.
     """
-    listeners: list[Callable[[], None]] = []
-    shown, original_on_trouble = None, live.on_trouble
+    original_on_trouble = live.on_trouble
 
     def on_trouble(reason: str | None) -> None:
-        nonlocal shown
         original_on_trouble(reason)
-        if reading.problem == shown:  # Do not overwrite an error from reading the log.
-            reading.problem = shown = reason
-            reading.version += 1
-            for on_more in listeners:
-                on_more()
-
-    def read(on_more: Callable[[], None]) -> None:
-        listeners.append(on_more)
-        page.read(log, on_more)
+        reading.set_doubt(reason)
 
     live.on_trouble = on_trouble
     with live.following(lambda error: on_trouble(f"The page no longer follows the quorum: {error}")):
-        code = trio.run(show_page, options, page, read)
+        code = trio.run(show_page, options, page, partial(page.read, log))
     if live.failure is not None:
         raise live.failure
     return code

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import argparse
 import json
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from functools import partial
 from typing import Final
 
 import msgspec
-import trio
-from msgspec.structs import replace
 
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import (
@@ -23,29 +20,11 @@ from pykraft.cli.cluster_common import (
     zookeeper_option,
 )
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, client_security, in_trio, json_option, say
-from pykraft.migration_tools.controller_protection import with_protection_checked
 from pykraft.migration_tools.findings import Acceptances, Severity, shortened
 from pykraft.migration_tools.leaders_log import LeadersLog
-from pykraft.migration_tools.read_progress import ReportingPort
-from pykraft.migration_tools.slow_reads import SlowRead, reuse_s
-from pykraft.migration_tools.status import (
-    DUAL_WRITE_LAG_MAX,
-    STANDSTILL_S,
-    StageName,
-    StatusFacts,
-    broker_ids,
-    is_copy_due,
-    metrics,
-    stages,
-    verdict,
-)
-from pykraft.migration_tools.status_facts import (
-    WRITE_IN_FLIGHT_S,
-    copy_failure,
-    status_facts,
-    with_all_znodes_compared,
-    with_hazards,
-)
+from pykraft.migration_tools.status import STANDSTILL_S, StageName, StatusFacts, broker_ids, metrics, stages, verdict
+from pykraft.migration_tools.status_facts import WRITE_IN_FLIGHT_S
+from pykraft.migration_tools.status_reader import status_reader
 from pykraft.migration_tools.tasks import background_tasks, keep_open
 from pykraft.migration_tools.waiting import ReadFacts, wait_for_stage
 from pykraft.zookeeper.port import ZooKeeperPort
@@ -154,27 +133,14 @@ async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
     port: ZooKeeperPort | None = None
     acceptances = Acceptances(options.accept)
 
-    started_s, last_copy_check = trio.current_time(), SlowRead[str | None]()
-
-    async def read(on_watch: Callable[[str], None] | None) -> StatusFacts:
+    async def session() -> ZooKeeperPort | None:
         nonlocal port
         if port is None and options.zookeeper is not None:
             port = await nursery.start(keep_open, zookeeper(options))
-        # Confirming a small lag can take a read of all znodes, so that is left to the slow checks.
-        lag_max = max(options.max_lag, DUAL_WRITE_LAG_MAX) if on_watch is None else options.max_lag
-        facts = await status_facts(
-            log, port, expected=options.broker_list, lag_max=lag_max, on_watch=on_watch, acceptances=acceptances
-        )
-        if port is not None and on_watch is not None:
-            facts = await with_all_znodes_compared(facts, log, ReportingPort(port, on_watch), acceptances)
-        facts = await with_hazards(facts, log, port, acceptances, with_deletions=on_watch is not None, report=say)
-        if port is not None and is_copy_due(facts):
-            age_s_max = reuse_s(trio.current_time() - started_s)
-            facts = replace(facts, copy_failure=await last_copy_check.result(partial(copy_failure, port), age_s_max))
-        return await with_protection_checked(facts, log, port, acceptances)
+        return port
 
     async with background_tasks() as nursery:
-        yield read
+        yield status_reader(log, session, acceptances, say, expected=options.broker_list, lag_max=options.max_lag)
     for finding in acceptances.unmatched():
         say(str(finding))
 

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
+from pykraft.broker.groups.shard import AnyGroup
 from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.storage.committed import committed_batches, count_committed
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.chaos.causes import Cause
@@ -20,7 +24,8 @@ from pykraft.controller.errors import ApiError
 from pykraft.testing.chaos.injector import InjectedFault
 from pykraft.testing.chaos.run import ChaosDriver
 from pykraft.testing.chaos.targets import Found, Targets
-from pykraft.testing.cluster_brokers import ClusterBrokers
+from pykraft.testing.cluster_brokers import ClusterBrokers, NotYetError
+from pykraft.testing.cluster_groups import Commits, lags_of
 from pykraft.ui.clients_view import Bar, ClientsView, FindingView, GroupView, PartitionView, RecordView
 from pykraft.ui.record_text import SHOWN_BYTES_MAX
 
@@ -52,32 +57,36 @@ def clients_view(
     ends = {(each.topic, each.key.partition): leader.log.high_watermark for each, leader in partitions if leader}
     fullest = sorted(partitions, key=lambda each: -ends.get((each[0].topic, each[0].key.partition), 0))[:ROWS_MAX]
     rows = {each.key: _partition(each, leader, n < LATEST_RECORDS_MAX) for n, (each, leader) in enumerate(fullest)}
-    groups = [
-        GroupView(
-            group.id,
-            group.state_name,
-            sorted(each.client_id for each in group.members.values()),
-            {f"{t}-{n}": max(0, ends[t, n] - each.offset) for (t, n), each in offsets.items() if (t, n) in ends},
-        )
-        for group, offsets in sorted(brokers.groups(), key=lambda each: each[0].id)[:ROWS_MAX]
-    ]
+    groups = sorted(brokers.groups(), key=lambda each: each[0].id)
+    coordinators = [leaders.get(each.key) for each in everything if each.topic == OFFSETS_TOPIC]
     begun_s = started_s if run is None else run.history.begun_s
     absences = () if run is None else run.history.ledger.absences
-    shown = [fault for fault in faults[-ROWS_MAX:] if (fault.ended_ms or math.inf) >= begun_s * 1000]
+    shown = [fault for fault in faults if (fault.ended_ms or math.inf) >= begun_s * 1000]
     view = ClientsView(
         began_ms=int(begun_s * 1000),
         duration_s=real_time.time() - begun_s,
         verdict=None,
         remarks=(),
         findings=(),
-        faults=[_bar(fault_row(Cause.of(fault), begun_s, absences)) for fault in shown],
+        faults=[_bar(fault_row(Cause.of(fault), begun_s, absences)) for fault in shown[-ROWS_MAX:]],
         rates={},
-        groups=groups,
+        groups=[_group(brokers, *each) for each in groups[:ROWS_MAX]],
         partitions=[rows[each.key] for each, _ in partitions if each.key in rows],
         partition_count=len(partitions),
         topic_names={each.key.topic_id: each.topic for each in everything},
+        groups_left_out=len(groups[ROWS_MAX:]),
+        faults_left_out=len(shown[:-ROWS_MAX]),
+        unavailable_coordinators=coordinators.count(None),
     )
     return view if run is None else _with_run(view, run)
+
+
+def _group(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> GroupView:
+    view = GroupView(group.id, group.state_name, sorted(each.client_id for each in group.members.values()), {})
+    try:
+        return view._replace(lags={f"{t}-{n}": lag for (t, n), lag in lags_of(brokers, group, commits).items()})
+    except NotYetError as reason:
+        return view._replace(unknown=str(reason))
 
 
 def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
@@ -117,17 +126,16 @@ def _partition(found: Found, leader: SimulatedPartition | None, with_record: boo
         return PartitionView(str(found), -1, (), found.state.replicas, 0, 0, None, 0)
     log, state = leader.log, leader.state
     start, end = log.start_offset, log.high_watermark
-    written = [each for each in log.headers(start, end) if each.record_count and not each.is_control]
-    messages = sum(min(each.record_count, each.next_offset - start) for each in written)
-    latest = _last_record(log, written[-1].next_offset) if written and with_record else None
+    messages = count_committed(log)
+    latest = _last_record(log) if messages and with_record else None
     return PartitionView(str(found), state.leader, state.isr, state.replicas, start, end, latest, messages)
 
 
-def _last_record(log: SimulatedLog, next_offset: int) -> RecordView | None:
-    """Return the last record of the batch that ends before an offset, unless it is unreadable or deleted."""
+def _last_record(log: SimulatedLog) -> RecordView | None:
+    """Return the last committed record, unless it is unreadable."""
     with suppress(ApiError):
-        for batch in log.batches(next_offset - 1, next_offset):
-            if (record := decode_records(batch)[-1]).offset >= log.start_offset:
-                key, value = (each and each[: SHOWN_BYTES_MAX + 1] for each in (record.key, record.value))
-                return RecordView(record.offset, key, value)
+        for _, batch in deque((each for each in committed_batches(log, log.start_offset) if each[0].record_count), 1):
+            record = decode_records(batch)[-1]
+            key, value = (each and each[: SHOWN_BYTES_MAX + 1] for each in (record.key, record.value))
+            return RecordView(record.offset, key, value)
     return None
