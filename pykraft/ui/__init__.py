@@ -14,7 +14,7 @@ These invariants hold:
 
 * Users' text never becomes markup, because only `elements` serializes it.
 * A page has no answer of its own: `comparison`, `subject_history`, `live_status` and `problems` call the functions of
-  the commands, and the lag is that of `wait_consumed`.
+  the commands, and the lag is that of the fixture.
 * `live_cluster` follows the leader. A page that may not show the present says so, and gives no verdict.
 * An open page never blocks a controller: `page_process` runs the pages of `live` in a separate process.
 

@@ -40,7 +40,7 @@ def test_a_migration_is_described_with_the_copied_topics_acls_and_quotas() -> No
         "Broker 2 unfenced",
         "Topic payments.v1 created, 3 partitions",
     ]
-    assert "ACL added: User:bob deny write, topic pay from 10.0.0.1" in found
+    assert "ACL added: User:bob deny write, topic prefix pay from 10.0.0.1" in found
     assert "Quota of user (default), request_percentage: 50" in found
     assert "SCRAM-SHA-256 credential of alice set" in found
 

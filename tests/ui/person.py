@@ -66,13 +66,6 @@ def choose(select, text):
     select.page.keyboard.press("Enter")
 
 
-def scroll(area, pixels):
-    """Turn the wheel over an element, downwards for positive `pixels`."""
-    box = area.bounding_box()
-    area.page.mouse.move(box["x"] + box["width"] / 2, box["y"] + box["height"] / 2)
-    area.page.mouse.wheel(0, pixels)
-
-
 def _on_timeline(page, step):
     slider = page.get_by_label("Moment").and_(page.locator(f"//input[@max > {step}]"))
     expect(slider).to_be_visible()
