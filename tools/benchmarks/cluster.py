@@ -1,4 +1,4 @@
-"""Benchmark `pykraft cluster` with three brokers: against Kafka, against kfake, and at several sizes.
+"""Benchmark `pykraft cluster` with three brokers, against Kafka and against kfake.
 
 The client is confluent-kafka with acks=all, and topics have three replicas. The benchmark has five parts.
 
@@ -16,8 +16,7 @@ partitions have been added.
 of 50 consumers (KIP-848) from their subscription until each is assigned two of 100 partitions. One transaction and a
 single-member group run first, to create the internal topics.
 
-`size` compares the CPU time for 10 000 partitions with that for 1 000, and measures how much VmRSS grows for 200 MB of
-messages.
+`stored` measures how much VmRSS grows for 200 MB of messages.
 
 `from-log` starts `pykraft cluster --from-log` with 30 brokers and 20 000 partitions, and measures the time until the
 first message is acknowledged.
@@ -55,8 +54,16 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing import cluster
 from tools.benchmarks import coordinators
 from tools.benchmarks.admin_cluster import HEAP_MB, JVM_OPTIONS
-from tools.benchmarks.cluster_sizes import costs, wait_for_rest
-from tools.benchmarks.compare import AS_INSTALLED, Figure, alternating_runs, parser, progress, report, work_folder
+from tools.benchmarks.compare import (
+    AS_INSTALLED,
+    Figure,
+    alternating_runs,
+    parser,
+    progress,
+    report,
+    wait_for_rest,
+    work_folder,
+)
 from tools.benchmarks.log_sample import write_log
 from tools.benchmarks.log_week import CLUSTER as LARGE
 from tools.benchmarks.log_week import CLUSTER_ID
@@ -298,29 +305,17 @@ def with_coordinators(args: argparse.Namespace) -> list[Figure]:
     return [small, group]
 
 
-def by_size(args: argparse.Namespace) -> list[Figure]:
-    """Measure how CPU time grows with the partition count, and memory with the stored bytes."""
-    loads = ("creation", "a broker's return", "a Produce to all")
-    times = [
-        Figure(f"{each}: CPU for 10000 partitions, against 1000", "s", ratio_max=12, baseline="1000") for each in loads
-    ]
-    fenced = Figure("brokers fenced meanwhile", "times", value_max=0)
+def stored(args: argparse.Namespace) -> list[Figure]:
+    """Measure how memory grows with the stored bytes."""
     memory = Figure("growth of memory, against the stored bytes", "MB", ratio_max=1.5, baseline="stored")
-    costs(100)  # A warm-up, since the first cluster also imports modules.
-    for run in range(args.runs):
-        for key, partitions in (("1000", 1_000), ("pykraft", 10_000)):
-            *used_s, count = costs(partitions)
-            for figure, value in zip(times, used_s, strict=True):
-                figure.values[key].append(value)
-            fenced.values["pykraft"] = [sum(fenced.values["pykraft"]) + count]
+    for _ in range(args.runs):
         with start_pykraft() as (servers, [pid], _):
             first_message(servers)
             before_mb = resident_mb(pid)
             produce(servers, STORED_MB * 1024, value=bytes(1024))
             memory.values["pykraft"].append(resident_mb(pid) - before_mb)
             memory.values["stored"].append(STORED_MB)
-        progress(f"run {run + 1} by size")
-    return [*times, fenced, memory]
+    return [memory]
 
 
 def from_log(args: argparse.Namespace) -> list[Figure]:
@@ -340,7 +335,7 @@ PARTS: Final = {
     "kafka": beside_kafka,
     "kfake": beside_kfake,
     "coordinators": with_coordinators,
-    "size": by_size,
+    "stored": stored,
     "from-log": from_log,
 }
 WITH_KAFKA: Final = ("kafka", "coordinators")

@@ -10,7 +10,8 @@ import platform
 import statistics
 import sys
 import tempfile
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,6 +24,8 @@ CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", 
 IMPLEMENTATIONS = ("pykraft", "kafka")
 AS_INSTALLED: Final = ("-XX:SharedArchiveFile=",)
 """JVM options that disable the lab's class archive, so that Kafka's start time is that of a normal installation."""
+REST_S: Final = 0.3
+"""How long a process must use less than 4 % of a core to count as idle."""
 
 
 @dataclass(slots=True)
@@ -100,6 +103,15 @@ def work_folder() -> Iterator[Path]:
     """A temporary folder that is removed afterwards."""
     with tempfile.TemporaryDirectory(prefix="pykraft-bench-") as directory:
         yield Path(directory)
+
+
+def wait_for_rest(processor_s: Callable[[], float]) -> float:
+    """Wait until a process is idle, and return the CPU time that it had used by then."""
+    while True:
+        before_s = processor_s()
+        time.sleep(REST_S)
+        if processor_s() - before_s < REST_S / 25:
+            return before_s
 
 
 def progress(text: str) -> None:

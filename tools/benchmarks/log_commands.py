@@ -32,13 +32,6 @@ RATIOS_MAX: Final = {
     "image": 1 / 5,
 }
 """The highest acceptable run time of each `log` command, as a fraction of the time of kafka-dump-log."""
-GROWTH_MAX: Final = 11.0
-"""The factor by which a `log` command's run time may grow when the log is ten times as long."""
-MEMORY_GROWTH_MAX: Final = 1.5
-"""The highest acceptable ratio of a command's peak memory on the whole log to that on a tenth of the log.
-
-It is above 1 because the shorter log does not fill the bounded caches.
-"""
 SNAPSHOT_RATIO_MAX: Final = 2.0
 """The factor by which `log image` may be slower on a whole log with snapshots than on its newest snapshot."""
 IDLE_REPLAY_RATIO_MAX: Final = 3.0
@@ -157,20 +150,16 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
     kafka = [] if args.only == "pykraft" else [seconds(run_kafka_dump(segment, args.kafka)) for _ in range(args.runs)]
     figures: list[Figure] = []
     ratios: dict[str, tuple[float, float, str]] = {}
+    memory: dict[str, str] = {}
     for command, ratio_max in RATIOS_MAX.items():
         figures.append(figure := Figure(f"{command} of {args.weeks:g} week(s)", "s", ratio_max=ratio_max))
         figure.values["kafka"] = kafka
         if args.only == "kafka":
             continue
         costs = [run_command(command, week) for _ in range(args.runs)]
-        tenth = run_command(command, sample_log(args.cache, args.weeks / 10))
         figure.values["pykraft"] = [*map(seconds, costs)]
-        whole_s, whole_mb = figure.median("pykraft"), costs[0].memory_mb
-        progress(f"{command} {whole_s:.2f} s")
-        detail = f"{whole_s:.2f} s / {seconds(tenth):.2f} s"
-        ratios[f"{command}, time / that of a tenth"] = whole_s / seconds(tenth), GROWTH_MAX, detail
-        detail = f"{whole_mb:.0f} MB / {tenth.memory_mb:.0f} MB"
-        ratios[f"{command}, memory / that of a tenth"] = whole_mb / tenth.memory_mb, MEMORY_GROWTH_MAX, detail
+        progress(f"{command} {figure.median('pykraft'):.2f} s")
+        memory[f"{command}, peak memory"] = f"{costs[0].memory_mb:.0f} MB"
     if args.snapshots and args.only != "kafka":
         log = open_log(sample_log(args.cache, args.weeks, snapshots=True)).reader
         both, alone = (
@@ -190,4 +179,4 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
         name: f"{detail} = {ratio:.2f} (goal ≤ {goal:g}: {'met' if ratio <= goal else 'MISSED'})"
         for name, (ratio, goal, detail) in ratios.items()
     }
-    return figures, notes, all(ratio <= goal for ratio, goal, _ in ratios.values())
+    return figures, memory | notes, all(ratio <= goal for ratio, goal, _ in ratios.values())

@@ -77,7 +77,7 @@ def _measure(partitions: int, batches: int, args: argparse.Namespace) -> tuple[C
     progress(f"{partitions} replicas with {SEGMENTS} segments of {batches} batches")
     with work_folder() as work:
         data = work / "data"
-        _write_broker(data, partitions, batches)
+        write_broker(data, partitions, batches)
         cluster_id = new_cluster_id()
         files = {broker: work / f"{broker}.survey" for broker in _BROKERS}
         surveys = []
@@ -92,7 +92,7 @@ def _measure(partitions: int, batches: int, args: argparse.Namespace) -> tuple[C
     return median_of(surveys), median_of(recoveries)
 
 
-def _write_broker(data: Path, partitions: int, batches: int) -> None:
+def write_broker(data: Path, partitions: int, batches: int) -> None:
     """Write a broker's data directory. The partitions share their files through hard links, to save disk space."""
     (data / METADATA_DIRECTORY).mkdir(parents=True)
     (data / ".kafka_cleanshutdown").touch()

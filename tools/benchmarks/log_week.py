@@ -61,7 +61,7 @@ def write_week(data: Path, weeks: float = 1.0, *, snapshots: bool = False, clust
     """
     segment = write_log(data, cluster, CLUSTER_ID)
     with segment.open("ab") as file:
-        writer = _Writer(file, StoredLog.at(segment).image(), segment.parent if snapshots else None)
+        writer = Writer(file, StoredLog.at(segment).image(), segment.parent if snapshots else None)
         restarts = max(1, round(RESTARTS_PER_WEEK * weeks))
         for number in range(restarts):
             writer.idle_until(TIMESTAMP_MS + int(WEEK_MS * weeks * (number + 0.5) / restarts))
@@ -86,10 +86,10 @@ def write_idle_week(data: Path, weeks: float) -> None:
     """Write a data directory in which only NoOpRecords follow the creation of a small cluster."""
     segment = write_log(data, Cluster(partitions=50, partitions_per_topic=50, brokers=3), CLUSTER_ID)
     with segment.open("ab") as file:
-        _Writer(file, StoredLog.at(segment).image(), None).idle_until(TIMESTAMP_MS + int(WEEK_MS * weeks))
+        Writer(file, StoredLog.at(segment).image(), None).idle_until(TIMESTAMP_MS + int(WEEK_MS * weeks))
 
 
-class _Writer:
+class Writer:
     """Appends generated metadata batches that imitate a running cluster to a segment file.
 
     If `snapshots` is a directory, hourly snapshots are written to it.
@@ -98,7 +98,7 @@ class _Writer:
     def __init__(self, file: BinaryIO, image: MetadataImage, snapshots: Path | None) -> None:
         self._file, self._image, self._snapshots = file, image, snapshots
         self._offset = image.offset + 1
-        self._now_ms = self._no_op_ms = TIMESTAMP_MS
+        self.now_ms = self._no_op_ms = TIMESTAMP_MS
         self._snapshot_ms = TIMESTAMP_MS - HOUR_MS // 2  # So that a week ends half an hour after its last snapshot.
         self._replicas: defaultdict[int, list[tuple[Uuid, int, tuple[int, ...]]]] = defaultdict(list)
         for topic in image.topics_by_id.values():
@@ -109,36 +109,46 @@ class _Writer:
     def idle_until(self, time_ms: int) -> None:
         """Append the NoOpRecords and write the snapshots that are due until a time."""
         while self._no_op_ms + NO_OP_INTERVAL_MS <= time_ms:
-            self._now_ms = self._no_op_ms = self._no_op_ms + NO_OP_INTERVAL_MS
+            self.now_ms = self._no_op_ms = self._no_op_ms + NO_OP_INTERVAL_MS
             self._write([NO_OP_VALUE])
-            if self._snapshots is not None and self._now_ms - self._snapshot_ms >= HOUR_MS:
+            if self._snapshots is not None and self.now_ms - self._snapshot_ms >= HOUR_MS:
                 self._snapshot(self._snapshots)
-        self._now_ms = max(self._now_ms, time_ms)
+        self.now_ms = max(self.now_ms, time_ms)
 
-    def restart(self, broker: int) -> None:
-        """Append the records of a broker's restart: shutdown, registration, ISR expansions and leader elections."""
-        replicas, registration = self._replicas[broker], self._image.brokers[broker]
-        epoch = registration.epoch
+    def stop(self, broker: int) -> None:
+        """Append the records of a broker's controlled shutdown."""
+        replicas, epoch = self._replicas[broker], self._image.brokers[broker].epoch
         leaving: list[Message] = [BrokerRegistrationChangeRecord(broker, epoch, in_controlled_shutdown=1)]
         for topic_id, number, brokers in replicas:
             isr = [each for each in brokers if each != broker]
             leaving.append(PartitionChangeRecord(number, topic_id, isr, isr[0] if brokers[0] == broker else -2))
-        self._append(leaving, 0)
-        self._append([BrokerRegistrationChangeRecord(broker, epoch, fenced=1)], 2_000)
-        self.idle_until(self._now_ms + 20_000)
-        again = register_broker_record(registration)
+        self.append(leaving, 0)
+        self.append([BrokerRegistrationChangeRecord(broker, epoch, fenced=1)], 2_000)
+
+    def register(self, broker: int) -> int:
+        """Append the records with which a stopped broker registers and is unfenced, and return its new epoch."""
+        self.idle_until(self.now_ms + 20_000)
+        again = register_broker_record(self._image.brokers[broker])
         again.broker_epoch = epoch = self._offset
-        again.fenced = True
-        self._append([again], 0, version=3)
-        self._append([BrokerRegistrationChangeRecord(broker, epoch, fenced=-1)], 3_000)
+        again.fenced, again.in_controlled_shutdown = True, False
+        self.append([again], 0, version=3)
+        self.append([BrokerRegistrationChangeRecord(broker, epoch, fenced=-1)], 3_000)
+        return epoch
+
+    def restart(self, broker: int) -> None:
+        """Append the records of a broker's restart: shutdown, registration, ISR expansions and leader elections."""
+        self.stop(broker)
+        self.register(broker)
+        replicas = self._replicas[broker]
         for topic_id, number, brokers in replicas:
             isr = [*(each for each in brokers if each != broker), broker]
-            self._append([PartitionChangeRecord(number, topic_id, isr)], CATCH_UP_MS)
+            self.append([PartitionChangeRecord(number, topic_id, isr)], CATCH_UP_MS)
         preferred = [(topic_id, number) for topic_id, number, brokers in replicas if brokers[0] == broker]
-        self._append([PartitionChangeRecord(number, topic_id, leader=broker) for topic_id, number in preferred], 60_000)
+        self.append([PartitionChangeRecord(number, topic_id, leader=broker) for topic_id, number in preferred], 60_000)
 
-    def _append(self, records: list[Message], delay_ms: int, version: int = 1) -> None:
-        self.idle_until(self._now_ms + delay_ms)
+    def append(self, records: list[Message], delay_ms: int, version: int = 1) -> None:
+        """Append records in as few batches as possible, after `delay_ms` of idle time."""
+        self.idle_until(self.now_ms + delay_ms)
         for first in range(0, len(records), BATCH_RECORDS_MAX):
             values = [encode_record(record, version) for record in records[first : first + BATCH_RECORDS_MAX]]
             if self._snapshots is not None or not isinstance(records[0], PartitionChangeRecord):
@@ -148,11 +158,11 @@ class _Writer:
             self._write(values)
 
     def _write(self, values: list[bytes]) -> None:
-        self._file.write(encode_batch(values, base_offset=self._offset, leader_epoch=EPOCH, timestamp_ms=self._now_ms))
+        self._file.write(encode_batch(values, base_offset=self._offset, leader_epoch=EPOCH, timestamp_ms=self.now_ms))
         self._offset += len(values)
 
     def _snapshot(self, directory: Path) -> None:
-        self._snapshot_ms = now_ms = self._now_ms
+        self._snapshot_ms = now_ms = self.now_ms
         end = OffsetAndEpoch(self._offset, EPOCH)
         writer = CheckpointWriter(directory, end, last_contained_timestamp_ms=now_ms, timestamp_ms=now_ms)
         writer.append([encode_record(*record) for record in snapshot_records(self._image)])
