@@ -699,3 +699,8 @@ def _with_explained_wait(rule: RuleT) -> RuleT:
 def group_of(handle: Handle) -> ControllerGroup:
     """Return the controllers' threads and the state behind a handle, for pykraft's own code."""
     return handle._group  # noqa: SLF001 - hidden from users, not from this module
+
+
+def copied_image_of(handle: Handle) -> MetadataImage:
+    """Return a copy of the committed image, for pykraft's own work that is too long for the controller's thread."""
+    return handle.read(lambda image: image)

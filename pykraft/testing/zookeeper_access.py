@@ -15,6 +15,7 @@ from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.zk_comparison import Compare, missing_operations
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.testing.controller_handle import Controller
+from pykraft.testing.handle import copied_image_of
 from pykraft.zookeeper.dump import ZnodeDump, load_tree
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
@@ -64,7 +65,7 @@ def differences(c: Controller, zookeeper: ZooKeeper, *, settle_s: float = 0.0) -
     """
 
     async def read(compare: Compare) -> list[ZkOperation]:
-        return await trio.to_thread.run_sync(c.read, compare)
+        return await trio.to_thread.run_sync(lambda: compare(copied_image_of(c)))
 
     async def missing() -> list[ZkOperation]:
         async with connected(zookeeper) as port:

@@ -35,7 +35,7 @@ from pykraft.testing.chaos.signs import SIGNS
 from pykraft.testing.chaos.targets import Found, Targets, all_partitions
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
-from pykraft.testing.handle import group_of
+from pykraft.testing.handle import copied_image_of, group_of
 from pykraft.testing.quorum_handle import Quorum
 
 WAIT_S: Final = 60.0
@@ -122,7 +122,7 @@ class FaultEffects:
 
         For those without one, request an election, as Kafka's periodic leader rebalance would.
         """
-        offline = [each for each in self._handle.read(all_partitions) if each.state.leader < 0]
+        offline = [each for each in all_partitions(copied_image_of(self._handle)) if each.state.leader < 0]
         for each in offline:
             with suppress(RejectedError):
                 self._handle.elect_leader(each.topic, each.key.partition)
@@ -293,7 +293,11 @@ class FaultEffects:
         self._wait(
             lambda: self._handle.read(lambda image: image.brokers[broker_id].fenced), f"broker {broker_id} is fenced"
         )
-        found = (each for each in self._handle.read(all_partitions) if broker_id in (*each.state.isr, *each.state.elr))
+        found = (
+            each
+            for each in all_partitions(copied_image_of(self._handle))
+            if broker_id in (*each.state.isr, *each.state.elr)
+        )
         return next(found, None)
 
     def _wait_serving(self, brokers: Sequence[SimulatedBroker]) -> None:
@@ -317,7 +321,7 @@ class FaultEffects:
             return set(wanted) <= set(state.isr)
 
         self._wait(
-            lambda: all(is_in_sync(each.state) for each in self._handle.read(all_partitions)),
+            lambda: all(is_in_sync(each.state) for each in all_partitions(copied_image_of(self._handle))),
             "all replicas are in sync" if broker_id is None else f"broker {broker_id} is in its ISRs",
         )
 

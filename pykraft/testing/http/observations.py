@@ -19,7 +19,7 @@ from pykraft.log_tools.image_json import image_to_json, topic_to_json
 from pykraft.log_tools.secrets import json_without_secrets
 from pykraft.server.events import EVENTS
 from pykraft.testing.errors import IncompleteSearchError, WaitTimeoutError
-from pykraft.testing.handle import Handle
+from pykraft.testing.handle import Handle, copied_image_of
 from pykraft.testing.http import responses
 from pykraft.testing.http.entities import BROKERS, TOPICS, list_entities
 from pykraft.testing.http.lists import Waiting, encoded, filters
@@ -141,7 +141,6 @@ def list_topics(handle: Handle, arguments: Waiting, given: Given) -> list[respon
 @OBSERVATIONS.add("GET /image")
 def read_image(handle: Handle, arguments: Arguments) -> Annotated[Json, about("the metadata", {"offset": 9})]:
     """Return all committed metadata as `pykraft log image` prints it, with secrets hidden."""
-    image = handle.read(lambda image: image)
     # One call of the encoder for all topics would keep the controller's thread waiting.
-    shown = image_to_json(image, lambda topic: encoded(topic_to_json(topic)))
+    shown = image_to_json(copied_image_of(handle), lambda topic: encoded(topic_to_json(topic)))
     return cast("Json", json_without_secrets((), shown))
