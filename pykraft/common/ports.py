@@ -14,20 +14,25 @@ from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from ipaddress import IPv6Address, ip_address
 from typing import Any, Final, TypeAlias
+from weakref import WeakKeyDictionary
 
 import trio
 
 from pykraft.common.forks import not_inherited
+from pykraft.common.port_blocks import Block, block_of, next_port
 
 BACKLOG_MAX: Final = 0xFFFF
 """The longest queue of connections that a listener can ask for. The system shortens it to its own limit."""
-FREE_PORT_ATTEMPTS_MAX: Final = 20
-"""How many ports that are free at a host's first address are tried at its other addresses."""
+FREE_PORT_ATTEMPTS_MAX: Final = 200
+"""How many ports are tried until one is free at all addresses of a host."""
 _UNUSABLE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT, errno.EINVAL, errno.ENODEV)
 """The errors for an address that this machine lacks, such as `::1` without IPv6, or `fe80::1` without an interface."""
 
 _Address: TypeAlias = tuple[Any, ...]
 """A socket address: the IP address and the port, and for IPv6 also the flow label and the scope."""
+
+_blocks: Final = WeakKeyDictionary[socket.socket, Block | None]()
+"""Keeps the port of each socket reserved, so that it is still this process's own when its node restarts."""
 
 
 async def open_listeners(host: str, port: int, backlog: int = BACKLOG_MAX) -> list[trio.SocketListener]:
@@ -41,14 +46,9 @@ async def open_listeners(host: str, port: int, backlog: int = BACKLOG_MAX) -> li
     return [trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in sockets]
 
 
-def unused_ports(host: str, number: int) -> list[int]:
-    """Return different ports that are unused at every address of a host at this moment. Raises OSError."""
-    addresses, ports = _resolve(host), []
-    with ExitStack() as stack:
-        for _ in range(number):
-            sockets = [stack.enter_context(each) for each in _bind(addresses, 0, None)]
-            ports.append(sockets[0].getsockname()[1])
-    return ports
+def unused_port(host: str) -> int:
+    """Choose a port that is unused at every address of a host, for a node that binds it soon. Raises OSError."""
+    return _unused_port(_resolve(host))
 
 
 def check_port(host: str, port: int) -> None:
@@ -60,7 +60,8 @@ def check_port(host: str, port: int) -> None:
 class HeldPort:
     """Reserves a TCP port until `close`, by binding it without listening. Port 0 picks a free one. Raises OSError.
 
-    Connections to the port are refused. On macOS they would time out instead, so there the port is released at once.
+    Connections to the port are refused. On macOS they would time out instead, so there the port is only kept from
+    pykraft's other processes.
     """
 
     def __init__(self, host: str, port: int) -> None:
@@ -100,20 +101,27 @@ def _family(address: _Address) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address[0] else socket.AF_INET
 
 
-def _bind(addresses: Sequence[_Address], port: int, backlog: int | None) -> list[socket.socket]:
-    """Bind one port at all usable addresses, and listen unless `backlog` is None. Raises OSError."""
-    for _ in range(FREE_PORT_ATTEMPTS_MAX - 1 if port == 0 else 0):
+def _unused_port(addresses: Sequence[_Address]) -> int:
+    attempts = 1
+    while True:
         try:
-            return _bind_once(addresses, port, backlog)
+            for each in _bind_at(addresses, port := next_port(), None, is_shared=False):
+                each.close()
         except OSError as error:
-            if error.errno != errno.EADDRINUSE:
+            if error.errno != errno.EADDRINUSE or attempts == FREE_PORT_ATTEMPTS_MAX:
                 raise
-    return _bind_once(addresses, port, backlog)
+            attempts += 1
+        else:
+            return port
 
 
-def _bind_once(addresses: Sequence[_Address], port: int, backlog: int | None) -> list[socket.socket]:
+def _bind(addresses: Sequence[_Address], port: int, backlog: int | None) -> list[socket.socket]:
+    """Bind a port, or for 0 a free one, at all usable addresses. Listen unless `backlog` is None. Raises OSError."""
     # With SO_REUSEADDR, a listener can take over the port that a stopped node holds, and one with closing connections.
-    is_shared = port != 0 or backlog is not None
+    return _bind_at(addresses, port or _unused_port(addresses), backlog, is_shared=port != 0 or backlog is not None)
+
+
+def _bind_at(addresses: Sequence[_Address], port: int, backlog: int | None, *, is_shared: bool) -> list[socket.socket]:
     sockets: list[socket.socket] = []
     unusable: list[OSError] = []
     with ExitStack() as on_failure:
@@ -125,7 +133,7 @@ def _bind_once(addresses: Sequence[_Address], port: int, backlog: int | None) ->
                     raise
                 unusable.append(error)
                 continue
-            port = sockets[-1].getsockname()[1]
+            _blocks[sockets[-1]] = block_of(port)
             if backlog is not None:
                 sockets[-1].listen(backlog)
         on_failure.pop_all()

@@ -15,6 +15,7 @@ from kazoo.exceptions import NodeExistsError, NoNodeError, NotEmptyError
 
 from pykraft.common.address import HostPort
 from pykraft.common.polling import is_true, poll
+from pykraft.common.port_blocks import block_of
 from pykraft.common.znode_edits import check_path, exists_error, not_empty_error, znode_data
 from pykraft.lab.facts import zookeeper_session
 from pykraft.lab.ports import HOST
@@ -47,6 +48,8 @@ class Node:
 
     def __init__(self, process: Process, port: int, folder: Path, sasl_port: int | None = None) -> None:
         self.process, self.port, self.folder, self.sasl_port = process, port, folder, sasl_port
+        self._port_blocks = [block_of(each) for each in (port, sasl_port) if each]
+        """Keeps the ports from other processes while the node is stopped."""
 
     @property
     def name(self) -> str:

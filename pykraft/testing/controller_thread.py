@@ -12,8 +12,10 @@ from typing import Final, TypeVar
 import trio
 from msgspec.structs import replace
 
+from pykraft.common.address import HostPort
 from pykraft.common.host import host_error
 from pykraft.common.node_thread import NodeThread, keep_sockets_from_children
+from pykraft.common.port_blocks import block_of
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import root_causes
 from pykraft.faults.interceptors import ends_by_rule
@@ -98,6 +100,8 @@ class ControllerThread:
         self._lifecycle = threading.RLock()
         self._thread: NodeThread | None = None
         self._run = _Run()
+        self._port_block = block_of(settings.port)
+        """Keeps the controller's port from other processes while the controller is stopped."""
 
     @property
     def node(self) -> Node:
@@ -255,6 +259,7 @@ class ControllerThread:
 
     def _started(self, run: _Run, node: Node) -> None:
         self.address, self.cluster_id = node.address, node.cluster_id
+        self._port_block = block_of(HostPort.parse(node.address).port)
         node.writer.subscribe(self._commit)
         try:
             if self._on_start is not None:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from pykraft.common.address import HostPort
-from pykraft.common.ports import unused_ports
+from pykraft.common.ports import unused_port
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.faults.errors import FaultError, check_count
 from pykraft.faults.mistakes import NodesById
@@ -210,6 +210,6 @@ def quorum_nodes(
 
 
 def free_ports(host: str, number: int) -> list[int]:
-    """Return ports that are unused at this moment. Raises ListenError."""
+    """Choose unused ports for the controllers of a quorum. Raises ListenError."""
     with as_listen_error(host, 0):
-        return unused_ports(host, number)
+        return [unused_port(host) for _ in range(number)]

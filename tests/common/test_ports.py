@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from pykraft.common.ports import FREE_PORT_ATTEMPTS_MAX, HeldPort, check_port, open_listeners, unused_ports
+from pykraft.common.ports import FREE_PORT_ATTEMPTS_MAX, HeldPort, check_port, open_listeners, unused_port
 from tests.support.hosts_file import Machine, has_ipv6_loopback
 
 needs_ipv6 = pytest.mark.skipif(not has_ipv6_loopback(), reason="this machine has no ::1")
@@ -93,7 +93,7 @@ def test_the_search_for_a_free_port_ends_after_its_limit_of_attempts(monkeypatch
     with ExitStack() as stack:
         taken = take_ipv6_ports(monkeypatch, stack, FREE_PORT_ATTEMPTS_MAX + 1)
         with pytest.raises(OSError, match=f"Errno {errno.EADDRINUSE}"):
-            unused_ports("localhost", 1)
+            unused_port("localhost")
     assert len(taken) == FREE_PORT_ATTEMPTS_MAX
 
 

@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.common.port_blocks import PORTS
 from pykraft.lab.errors import LabError
 from pykraft.lab.nodes import LOST_THREAD
-from pykraft.lab.ports import PORTS, free_port
+from pykraft.lab.ports import free_port
 from pykraft.lab.process import EventProcess, JsonProcess, LogReader, Process
 from tests.support import waiting
 

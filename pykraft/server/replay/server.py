@@ -17,6 +17,7 @@ import msgspec
 import trio
 
 from pykraft.common.address import HostPort
+from pykraft.common.port_blocks import block_of
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
@@ -330,6 +331,7 @@ class ReplayServer:
                 stack.enter_context(each.socket)
             (clients_socket,) = await bind(*self.clients_address)
             self.clients_address = HostPort(*stack.enter_context(clients_socket.socket).getsockname())
+            self._clients_port_block = block_of(self.clients_address.port)  # A restart binds the port again.
             own = self.addresses.own = HostPort(node.host, sockets[0].socket.getsockname()[1])
             self.addresses.own_id = config.node_id
             self.address, self.cluster_id, self._emit = str(own), node.cluster_id or "", emit

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections import defaultdict
 
+from pykraft.common.port_blocks import Block, block_of
 from pykraft.common.ports import HeldPort
 from pykraft.lab.ports import HOST, free_port
 
@@ -15,6 +16,7 @@ class Ports:
     def __init__(self) -> None:
         self._ports: defaultdict[int, dict[str, int]] = defaultdict(dict)
         self._held: dict[int, HeldPort] = {}
+        self._blocks: set[Block | None] = set()
         self._is_closed = False
         self._lock = threading.Lock()
 
@@ -22,6 +24,7 @@ class Ports:
         """Return the port of a node's listener. The first call picks a free port and binds it. Raises LabError."""
         if listener not in self._ports[node_id]:
             self._ports[node_id][listener] = port = free_port()
+            self._blocks.add(block_of(port))
             self._bind(port)
         return self._ports[node_id][listener]
 
