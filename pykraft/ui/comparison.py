@@ -8,6 +8,7 @@ from copy import copy
 from itertools import groupby
 from typing import Any, Final
 
+from pykraft.common.wording import counted
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.difference import ABSENT, Difference
 from pykraft.log_tools.formatting import acl_text, clock
@@ -123,6 +124,8 @@ def _text(difference: Difference) -> str:
     field = _split(path)[1]
     if not field and isinstance(value := right if left is ABSENT else left, dict):
         details = "" if path[0] == "acls" else f": {_value(value)}"
+        if len(path) == 2 and path[0] == "topics":
+            details = f", {counted(len(value['partitions']), 'partition')}"
         return f"{'added' if left is ABSENT else 'removed'}{details}"
     return f"{field}{': ' if field else ''}{_value(left)} → {_value(right)}"
 

@@ -33,6 +33,8 @@ class SubjectHistory:
                 with suppress(SubjectError):  # The subject may exist only in another part of the log.
                     changes = history(self._steps.log, selection, Window(self._next_offset, last))
                     lines += (line_of(self._steps.number_at(each.offset), each) for each in changes)
+                # A cause, such as a broker's fencing, comes before the partitions that its batch has changed.
+                lines.sort(key=lambda line: (line.number, line.partition is not None))
                 self._found += ([*own] for _, own in groupby(lines, lambda line: line.number))
                 self._next_offset = last + 1
             return [each for each in self._found if each[0].number < size]
