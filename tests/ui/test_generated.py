@@ -191,7 +191,10 @@ def test_the_migration_tab_agrees_with_the_status_and_offers_exact_rules(seed, o
     def fail_requests():
         rules = [
             m.controller.on(api, broker=rng.choice([1, 2]), **fault)
-            for api, fault in (("UpdateMetadata", {"close": True}), ("BrokerHeartbeat", {"error": "NOT_CONTROLLER"}))
+            for api, fault in (
+                ("UpdateMetadata", {"error": "STALE_BROKER_EPOCH"}),
+                ("BrokerHeartbeat", {"error": "NOT_CONTROLLER"}),
+            )
         ]
         m.controller.create_topic("failed")
         for rule in rules:
@@ -263,8 +266,7 @@ def try_rule(c, request, text, topic_names):
         node_id = request.node_id if "controllers[" in text else c.node_id
         send_frame(c.controllers[node_id].address, request.sent.frame)
     rule.wait(timeout_s=60)
-    [hit] = [each for each in c.journal.after(mark) if each.faults and rule.description in each.faults]
-    until(lambda: hit.duration_s is not None, text, deadline_s=30)
+    [hit] = rule.requests
     assert (hit.api, hit.broker, outcome(hit)) == (request.api, request.broker, outcome(request)), text
     assert is_at_broker(hit) == is_at_broker(request), text
     assert hit.client_id == request.client_id or not is_at_broker(request), text
