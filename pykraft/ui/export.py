@@ -111,6 +111,6 @@ class _Nodes:
     def _needs_pykraft(self, node: Node) -> bool:
         if not isinstance(node, Element):
             return False
-        if SERVED in node.attributes.get("class", "").split():
+        if node.attributes.get("class", "").endswith(SERVED):
             return node.attributes["href"] not in self._links
         return node.tag == "select" or node.attributes.get("type") == "search"

@@ -8,7 +8,7 @@ from typing import Final
 from pykraft.ui.elements import Element, e
 
 SERVED: Final = "served"
-"""The CSS class of a link that does nothing but lead to another view. An export leaves it out if it lacks that view."""
+"""The last CSS class of a link that only leads to another view. An export leaves it out if it lacks that view."""
 
 
 def page_at(skip: int, total: int, size: int) -> range:

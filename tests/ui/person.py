@@ -10,6 +10,7 @@ from tests.support.waiting import until
 LAPTOP = {"width": 1280, "height": 800}
 PHONE = {"width": 390, "height": 740}
 _MIDDLE = """(element) => {
+  if (!element.isConnected) return null;
   const box = element.getClientRects()[0], x = box.left + box.width / 2, y = box.top + Math.min(box.height / 2, 12);
   let list = element.parentElement;
   const canScroll = (each) => each.scrollHeight > each.clientHeight && getComputedStyle(each).overflowY !== "visible";
@@ -30,7 +31,8 @@ def reach(target):
     expect(target).to_be_visible()
 
     def is_reached():
-        place = target.evaluate(_MIDDLE)
+        if (place := target.evaluate(_MIDDLE)) is None:  # A live page has just replaced the element.
+            return False
         places.append((place["x"], place["y"]))
         if not place["is_hit"]:
             page.mouse.move(*place["over"])

@@ -108,6 +108,16 @@ def test_a_live_list_of_requests_stays_where_the_reader_has_scrolled(open_page):
             metadata(c.broker(1), f"late-{number}.")
         expect(page.get_by_label("All APIs")).to_contain_text("Metadata (160)")
         assert row.bounding_box()["y"] == pytest.approx(place[1], abs=20)
+        drag(page, 1, None)
+        expect(page.locator(".lines [aria-current]")).to_contain_text("late-59.")
+        expect(page.locator(".lines [aria-current]")).to_be_in_viewport()
+
+
+def test_a_live_list_with_one_request_goes_on_to_select_the_newest(open_page):
+    with cluster(brokers=1, **PATIENT) as c, opened(open_page, c, "?page=requests&api=Metadata") as page:
+        for name in ("first", "second", "third"):
+            metadata(c.broker(1), name)
+            expect(page.locator(".lines [aria-current]")).to_contain_text(name)
 
 
 def test_a_live_list_of_changes_stays_where_the_reader_has_scrolled(tmp_path, serve, open_page):
@@ -196,6 +206,7 @@ def test_each_long_list_of_the_cluster_page_leads_to_its_rest(screen, large, ope
     click(page.locator(".opened").get_by_role("link", name="Next"))
     reach(page.get_by_text("Partitions 201 to 250 of 250"))
     follow(page, "ACLs")
+    expect(page.locator(".main")).to_contain_text("Rows 1 to 500 of 600")
     click(page.locator(".main").get_by_role("link", name="Next"))
     reach(page.get_by_text("Rows 501 to 600 of 600"))
     expect(page.get_by_title(PRINCIPAL).first).to_be_visible()
@@ -215,7 +226,7 @@ def test_nothing_covers_the_timeline_of_a_small_screen(serve, open_page):
 def test_going_back_in_time_from_the_second_page_of_topics_shows_the_topics_of_then(large, open_page):
     page = loaded(open_page(large), "Change 605 of 605")
     click(page.locator(".main").get_by_role("link", name="Next"))
-    expect(page.locator(".main")).to_contain_text("Topics 31 to 60 of 60")
+    expect(page.get_by_title("t30", exact=True)).to_be_in_viewport()
     slide(page, 1)
     expect(page.locator("header")).to_contain_text("Change 2 of")
     expect(page.locator(".grid tbody tr")).to_have_count(9)

@@ -51,8 +51,8 @@ function updateElement(element, [, attributes, children]) {
 const chosenRow = () => view.querySelector("ol [aria-current]");
 
 function isInSight(row) {
-  const { top, bottom } = row.getBoundingClientRect(), frame = row.closest("section").getBoundingClientRect();
-  return bottom > frame.top + LIST_MARGIN && top < frame.bottom;
+  const list = row.closest("section"), { top, bottom } = row.getBoundingClientRect(), frame = list.getBoundingClientRect();
+  return top < frame.bottom && (bottom > frame.top + LIST_MARGIN || !list.scrollTop);
 }
 
 // The list is about the chosen moment, so that one is in sight.
@@ -257,7 +257,8 @@ view.addEventListener("click", (event) => {
   const link = event.target.closest("a");
   if (!link?.hasAttribute("href") || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
-  go(targetOf(link), "new");
+  const paged = link.matches(".main > .pager > a") ? link.closest(".main") : null;
+  go(targetOf(link), "new").then(() => paged?.querySelector(".wide tbody tr")?.scrollIntoView({ block: "center" }));
 });
 addEventListener("keydown", (event) => {
   const steps = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
