@@ -24,6 +24,7 @@ from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.replication.replica_reports import alter_isrs
 from pykraft.broker.settings import broker_config, with_layout
 from pykraft.broker.state import BrokerState, known_release
+from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
@@ -88,7 +89,7 @@ class ClientService:
         if not broker.is_zk_broker:
             listener.wait_ready = lifecycle.wait_unfenced
             listener.handlers.clear()
-        listener.handlers[ApiKey.API_VERSIONS] = self._api_versions
+        listener.handlers[ApiKey.API_VERSIONS] = partial(api_versions_with_features, broker, listener)
 
     @property
     def is_healthy(self) -> bool:
@@ -149,17 +150,20 @@ class ClientService:
             if (offset := max(flushed, kept, log.start_offset)) < log.end_offset:
                 log.truncate(offset)
 
-    async def _api_versions(self, request: ApiVersionsRequestData, version: int) -> Message:
-        """Handle ApiVersions, adding the supported and finalized features to the response."""
-        if not is_valid(request, version):
-            return ApiVersionsResponseData(ErrorCode.INVALID_REQUEST)
-        response, log = await self.listener.api_versions(request, version), self._broker.metadata_log
-        response.supported_features = [
-            SupportedFeatureKey(each.name, each.min_version, each.max_version)
-            for each in self.config.release.features
-            if each.min_version > 0 or version >= _FEATURES_FROM_LEVEL_0_SINCE
-        ]
-        levels = {**log.image.features, KRAFT_VERSION: log.kraft_version}
-        response.finalized_features = [FinalizedFeatureKey(name, each, each) for name, each in levels.items() if each]
-        response.finalized_features_epoch = log.image.offset
-        return response
+
+async def api_versions_with_features(
+    broker: BrokerState, listener: BrokerListener, request: ApiVersionsRequestData, version: int
+) -> Message:
+    """Handle ApiVersions, adding the supported and finalized features to the response."""
+    if not is_valid(request, version):
+        return ApiVersionsResponseData(ErrorCode.INVALID_REQUEST)
+    response, log = await listener.api_versions(request, version), broker.metadata_log
+    response.supported_features = [
+        SupportedFeatureKey(each.name, each.min_version, each.max_version)
+        for each in Release.from_text(broker.release).features
+        if each.min_version > 0 or version >= _FEATURES_FROM_LEVEL_0_SINCE
+    ]
+    levels = {**log.image.features, KRAFT_VERSION: log.kraft_version}
+    response.finalized_features = [FinalizedFeatureKey(name, each, each) for name, each in levels.items() if each]
+    response.finalized_features_epoch = log.image.offset
+    return response

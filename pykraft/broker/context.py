@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
@@ -10,6 +10,7 @@ import trio
 
 from pykraft.broker.controller_client.forwarder import Forwarder
 from pykraft.broker.metadata.followed_log import Subscriber
+from pykraft.broker.metadata.metadata_cache import controller_id
 from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
@@ -62,6 +63,16 @@ class BrokerServices:
     def image(self) -> MetadataImage:
         """The broker's current metadata image. Loading a snapshot replaces it with a new object."""
         return self.broker.metadata_log.image
+
+    def controller_id(self, alive: Collection[int], *, may_draw: bool) -> int:
+        """Return the id of the broker to which clients are to send their admin requests."""
+        broker, metadata = self.broker, self.broker.zk_replicas.metadata
+        if broker.is_zk_broker and not metadata.has_kraft_controller:
+            return metadata.controller_id
+        return controller_id(alive, broker.broker_id, broker.draw_controller if may_draw else None)
+
+    def admit(self, context: ClientContext) -> None:
+        """Raise ApiError if the broker does not serve this request. A broker with records serves all."""
 
     def setting(self, key: str) -> str | None:
         """Return the value of a broker config: the dynamic one, else the static one, else Kafka's default."""

@@ -22,7 +22,7 @@ _INCARNATIONS: Final[trio.lowlevel.RunVar[set[BrokerServices]]] = trio.lowlevel.
 
 
 def _follows(peer: BrokerServices) -> bool:
-    return not (peer.broker.is_cut_off or peer.broker.is_metadata_stale)
+    return not (peer.broker.is_zk_broker or peer.broker.is_cut_off or peer.broker.is_metadata_stale)
 
 
 @part()

@@ -35,6 +35,8 @@ class BrokerServer:
         self.clients: ClientService | None = None
         self.keep_isrs: Callable[[], Awaitable[None]] | None = None
         """An optional task that updates ISRs on a broker that serves no clients. Without it, the test updates them."""
+        self.start_admin: Callable[[trio.Nursery], None] | None = None
+        """An optional function that adds the admin APIs to each incarnation of a broker without `clients`."""
         self.scope = trio.CancelScope()
         """Cancelling this scope kills the running incarnation."""
         self.loop: BackgroundLoop | None = None
@@ -42,7 +44,7 @@ class BrokerServer:
         self.raised_failure: str | None = None
         """The message of the last broker failure that `raise_failure` or `SimulatedBroker.wait` has raised."""
         self._fetcher = MetadataFetcher(state, self.channel, self.lifecycle)
-        self._listener = BrokerListener(state)
+        self.listener = BrokerListener(state)
         self._error: BaseException | None = None
         self._last_failure: str | None = None
 
@@ -54,13 +56,13 @@ class BrokerServer:
         Raises ConfigError, or SimulatedBrokerError if `properties` are given when the component already exists.
         """
         if self.clients is None:
-            parts = self.channel, self.lifecycle, self._fetcher, self._listener
+            parts = self.channel, self.lifecycle, self._fetcher, self.listener
             self.clients = ClientService(self.state, *parts, properties or {})
         elif properties is not None:
             raise SimulatedBrokerError(
                 f"broker {self.state.broker_id} has its settings already: give them in the first call"
             )
-        self._listener.gate = gate or self._listener.gate
+        self.listener.gate = gate or self.listener.gate
         if stored_bytes_max is not None:
             self.clients.replicas.stored_bytes_max = stored_bytes_max
         return self.clients
@@ -72,7 +74,7 @@ class BrokerServer:
         try:
             with self.scope, ExitStack() as sockets:
                 keeps_port = bool(self.state.port)
-                await self._listener.bind(sockets)
+                await self.listener.bind(sockets)
                 if keeps_port:  # Not earlier: another process could take the port before the broker listens.
                     self.port_holder.close()
                 async with trio.open_nursery() as nursery:
@@ -80,7 +82,9 @@ class BrokerServer:
                         self.clients.start(nursery)
                     elif self.keep_isrs is not None:
                         nursery.start_soon(self.keep_isrs)
-                    nursery.start_soon(self._listener.serve)
+                    if self.start_admin is not None:
+                        self.start_admin(nursery)
+                    nursery.start_soon(self.listener.serve)
                     task_status.started()
                     if self.state.fetches:
                         nursery.start_soon(self._fetcher.run)

@@ -166,7 +166,7 @@ class BrokerState:
     def live_brokers(self) -> frozenset[int]:
         """The ids of the unfenced brokers, according to this broker's metadata."""
         if self.is_zk_broker:
-            return self.zk_replicas.live_brokers
+            return frozenset(self.zk_replicas.metadata.brokers)
         return self.metadata_log.read(
             lambda image: frozenset(each.id for each in image.brokers.values() if not each.fenced)
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
-from pykraft.broker.metadata.metadata_cache import controller_id, nodes
+from pykraft.broker.metadata.metadata_cache import nodes
 from pykraft.broker.registry import handles
 from pykraft.controller.describe_cluster import EndpointType, cluster_operations, endpoint_mismatch
 from pykraft.protocol.api import ApiKey
@@ -21,7 +21,7 @@ async def handle(context: ClientContext, request: DescribeClusterRequestData) ->
     alive = [node.id for node in listed if not node.is_fenced]
     response = DescribeClusterResponseData(
         cluster_id=broker.cluster_id,
-        controller_id=controller_id(alive, broker.broker_id, broker.draw_controller),
+        controller_id=context.services.controller_id(alive, may_draw=True),
         brokers=[DescribeClusterBroker(*node) for node in listed],
     )
     if request.include_cluster_authorized_operations:

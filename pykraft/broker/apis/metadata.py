@@ -11,7 +11,7 @@ from collections.abc import Collection
 from typing import Final
 
 from pykraft.broker.context import ClientContext
-from pykraft.broker.metadata.metadata_cache import controller_id, missing_topic_error, nodes, offline_replicas
+from pykraft.broker.metadata.metadata_cache import missing_topic_error, nodes, offline_replicas
 from pykraft.broker.registry import handles
 from pykraft.broker.topic_creation import TopicCreator
 from pykraft.common.topic_names import INTERNAL_TOPICS
@@ -41,11 +41,10 @@ def _place_error(context: object, request: MetadataRequestData, error: RequestEr
 async def handle(context: ClientContext, request: MetadataRequestData) -> m.MetadataResponseData:
     image, broker, version = context.image, context.services.broker, context.api_version
     alive = nodes(image, context.requester.listener)
-    draw = broker.draw_controller if context.gets_random_controller else None
     response = m.MetadataResponseData(
         brokers=[m.MetadataResponseBroker(node.id, node.host, node.port, node.rack) for node in alive.values()],
         cluster_id=broker.cluster_id,
-        controller_id=controller_id(alive, broker.broker_id, draw),
+        controller_id=context.services.controller_id(alive, may_draw=context.gets_random_controller),
     )
     if request.include_cluster_authorized_operations:
         response.cluster_authorized_operations = cluster_operations(context.authorize)

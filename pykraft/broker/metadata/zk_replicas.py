@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from pykraft.broker.metadata.zk_metadata import ZkMetadata
 from pykraft.broker.metadata.zk_replica_rules import PartitionName, ReplicaRules
-from pykraft.migration.propagator import LEADER_DURING_DELETE, ControlRequest, RequestType
+from pykraft.migration.propagator import ControlRequest, RequestType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
@@ -15,7 +16,7 @@ from pykraft.protocol.messages.leader_and_isr_response import (
 )
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.stop_replica_response import StopReplicaPartitionError, StopReplicaResponseData
-from pykraft.protocol.messages.update_metadata_request import UpdateMetadataPartitionState, UpdateMetadataRequestData
+from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 from pykraft.protocol.uuids import Uuid
 
@@ -27,16 +28,14 @@ _TOPIC_IDS_FROM = 5
 class SimulatedReplicas:
     """Applies LeaderAndIsr, UpdateMetadata and StopReplica.
 
-    `partitions` has the latest state of each replica by (topic, partition), `metadata` the state of every partition in
-    the cluster, and `live_brokers` the ids of the live brokers. `logs` has the topic id of each replica on the disk,
-    which outlasts a restart. `revision` counts the requests. `rules` validates each request; if it is None, every
-    request is accepted.
+    `partitions` has the latest state of each replica by (topic, partition). `logs` has the topic id of each replica on
+    the disk, which outlasts a restart. `metadata` is what UpdateMetadata has told the broker. `revision` counts the
+    requests. `rules` validates each request; if it is None, every request is accepted.
     """
 
     def __init__(self, rules: ReplicaRules | None = None, logs: dict[PartitionName, Uuid] | None = None) -> None:
         self.partitions: dict[PartitionName, LeaderAndIsrPartitionState] = {}
-        self.metadata: dict[PartitionName, UpdateMetadataPartitionState] = {}
-        self.live_brokers: frozenset[int] = frozenset()
+        self.metadata = ZkMetadata()
         self.logs = logs or {}
         self.revision = 0
         self.has_kraft_controller = False
@@ -45,7 +44,8 @@ class SimulatedReplicas:
     @property
     def leaders(self) -> dict[PartitionName, int]:
         """The leader of every partition in the cluster."""
-        return {key: state.leader for key, state in self.metadata.copy().items()}
+        topics = self.metadata.topics.values()
+        return {(topic.name, number): state.leader for topic in topics for number, state in topic.partitions.items()}
 
     def apply(self, request: ControlRequest, version: int) -> Message:
         """Apply a request, and return the response of a healthy broker."""
@@ -67,16 +67,7 @@ class SimulatedReplicas:
         return self._rules is not None and self._rules.knows_full_requests and request.type == RequestType.FULL
 
     def _update_metadata(self, request: UpdateMetadataRequestData) -> UpdateMetadataResponseData:
-        self.live_brokers = frozenset(broker.id for broker in request.live_brokers)
-        if self._replaces_all(request):
-            self.metadata.clear()
-        for topic in request.topic_states:
-            for state in topic.partition_states:
-                key = topic.topic_name, state.partition_index
-                if state.leader == LEADER_DURING_DELETE:
-                    self.metadata.pop(key, None)
-                else:
-                    self.metadata[key] = state
+        self.metadata = (ZkMetadata() if self._replaces_all(request) else self.metadata).updated(request)
         return UpdateMetadataResponseData()
 
     def _leader_and_isr(

@@ -50,13 +50,14 @@ def _place_error(
 
 @handles(ApiKey.ALTER_CLIENT_QUOTAS, place_error=_place_error, needs=AclOperation.ALTER_CONFIGS, forwardable=True)
 async def handle(context: RequestContext, request: AlterClientQuotasRequestData) -> AlterClientQuotasResponseData:
-    unresolvable = await _unresolvable(host_names(request))
+    unresolvable = await unresolvable_hosts(host_names(request))
     return await context.services.writer.write(
         lambda ctx: alter_client_quotas(ctx, request, unresolvable), name="alterClientQuotas"
     )
 
 
-async def _unresolvable(names: Iterable[str]) -> set[str]:
+async def unresolvable_hosts(names: Iterable[str]) -> set[str]:
+    """Return the host names that do not resolve within RESOLVE_MS_MAX."""
     left = set(names)
 
     async def resolve(name: str) -> None:

@@ -8,8 +8,9 @@
    `simulated_nodes` on `simulated_brokers`. pykraft's controllers can run in `thread_controllers`.
 4. If a stage is not reached, `advice` rewords the orchestrator's reasons for a test's author.
 
-Without Java, `zookeeper_controller` stands in for Kafka's ZooKeeper-mode controller, and `replication` brings restarted
-brokers back into their ISRs.
+Without Java, the brokers register through `zookeeper_sessions`, and `zookeeper_controller` stands in for Kafka's
+ZooKeeper-mode controller. `replication` brings restarted brokers back into their ISRs. `admin_requests` serves admin
+clients.
 
 These invariants hold:
 

@@ -27,6 +27,7 @@ from pykraft.testing.migration.kafka_controllers import KafkaControllers
 from pykraft.testing.migration.layout import kafka_settings, migratable_version
 from pykraft.testing.migration.local_cluster import FixtureCluster, UnattendedCluster
 from pykraft.testing.migration.processes import Processes
+from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.testing.quorum_handle import Quorum
@@ -69,8 +70,10 @@ class MigratingBroker(Explained):
 
     @property
     def address(self) -> str:
-        """The `host:port` of a real broker. Raises FaultError for a simulated one."""
-        return self._real("listener for clients")[self.broker_id].address
+        """The `host:port` for clients."""
+        if isinstance(self._group, SimulatedBrokers):
+            return self._group.address(self.broker_id)
+        return self._real("listener")[self.broker_id].address
 
     @property
     def process(self) -> Process:
@@ -224,7 +227,7 @@ class KafkaMigration(Explained):
 
     @property
     def bootstrap_servers(self) -> str:
-        """The value of bootstrap.servers for clients. Raises FaultError for a simulated cluster."""
+        """The value of bootstrap.servers for clients."""
         return ",".join(broker.address for broker in self.brokers)
 
     def broker(self, broker_id: int) -> MigratingBroker:
@@ -310,10 +313,12 @@ class KafkaMigration(Explained):
         self._stop()
 
     def _wait_usable(self, timeout_s: float, *, awaits_starts: bool = False) -> None:
-        """Wait until real brokers serve metadata to clients, including the initial topics that still exist."""
+        """Wait until the brokers serve metadata to clients, including the initial topics that still exist."""
         brokers = self._stages.nodes.groups[Kind.BROKER]
-        if not isinstance(brokers, Processes):
+        if isinstance(brokers, SimulatedBrokers):
+            brokers.wait_usable()
             return
+        assert isinstance(brokers, Processes)
         if awaits_starts:  # A broker registers before it listens.
             wait_started(brokers.values(), min(timeout_s, LATER_METADATA_TIMEOUT_S))
         topics: set[str] = set()

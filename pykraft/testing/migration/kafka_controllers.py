@@ -41,11 +41,13 @@ T = TypeVar("T")
 class KafkaControllers(SetUpCalls):
     """Controls Apache Kafka's controllers through a subset of the `Quorum` interface.
 
-    The members that need pykraft's controller raise FaultError.
+    The members that need pykraft's controller raise FaultError. With `only`, the handle stops and starts that node
+    alone.
     """
 
-    def __init__(self, processes: Processes, security: ClientSecurity | None) -> None:
-        self._processes, self._security = processes, security
+    def __init__(self, processes: Processes, security: ClientSecurity | None, only: int | None = None) -> None:
+        self._processes, self._security, self._only = processes, security, only
+        self._ids = [*processes] if only is None else [only]
         self._addresses = [node.address for node in processes.values()]
         self.address = ",".join(self._addresses)
         self.migration = _DriverLog(processes, lambda: self.node_id)
@@ -62,11 +64,11 @@ class KafkaControllers(SetUpCalls):
 
     @property
     def node_id(self) -> int:
-        return self._once_elected(self._describe).leader_id
+        return self._once_elected(self._describe).leader_id if self._only is None else self._only
 
     @property
     def is_running(self) -> bool:
-        return any(node.is_running for node in self._processes.values())
+        return any(self._processes[each].is_running for each in self._ids)
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the committed image, and return a copy of the result. Raises ControllerError."""
@@ -87,19 +89,25 @@ class KafkaControllers(SetUpCalls):
 
     def start(self, timeout_s: float | None = START_TIMEOUT_S) -> None:
         """Start the controllers that do not run, and wait until they are ready. Raises LabError."""
-        for node_id, node in self._processes.items():
-            if not node.is_running:
+        for node_id in self._ids:
+            if not self._processes[node_id].is_running:
                 self._processes.start(node_id)
-        for node_id in self._processes:
+        for node_id in self._ids:
             self._processes.wait_started(node_id, timeout_s or START_TIMEOUT_S)
 
     def stop(self) -> None:
-        for node_id in self._processes:
+        for node_id in self._ids:
             self._processes.stop(node_id)
 
     def kill(self) -> None:
-        for node_id in self._processes:
+        for node_id in self._ids:
             self._processes.kill(node_id)
+
+    def kill_leader(self) -> KafkaControllers:
+        """Kill the active controller as SIGKILL would, and return its handle, whose `start()` brings it back."""
+        leader = KafkaControllers(self._processes, self._security, self.node_id)
+        leader.kill()
+        return leader
 
     def restart(self) -> None:
         self.stop()

@@ -21,13 +21,15 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.lab import jars, releases
 from pykraft.migration_tools.orchestrator.following_check import FollowingCheck
+from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker
 from pykraft.protocol.uuids import Uuid
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.simulated_leaders import CHECK_INTERVAL_S, SimulatedLeader, replicas_in_image
 from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
-from pykraft.testing.migration.zookeeper_controller import ZooKeeperController
+from pykraft.testing.migration.zookeeper_controller import Work, ZooKeeperController
 from pykraft.zookeeper.fake.tree import Tree
 
 CATCH_UP_S_MAX: Final = 2.0
@@ -43,13 +45,13 @@ Leader: TypeAlias = Callable[[], Controller | None]
 class Replication(Protocol):
     """Changes the ISRs of simulated brokers."""
 
-    def begin(self, node_id: int, broker: SimulatedBroker | None, config: KafkaConfig, release: str | None) -> None:
-        """Prepare replication for a broker that is starting. `broker` is None in ZooKeeper mode."""
+    def begin(self, node_id: int, broker: SimulatedBroker, config: KafkaConfig, release: str | None) -> None:
+        """Prepare replication for a broker that is starting."""
 
     def format(self, node_id: int) -> None:
         """Erase the replicas of a stopped broker."""
 
-    def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
+    def control(self, tree: Tree, live: list[UpdateMetadataBroker], config: KafkaConfig, work: Work) -> None:
         """Update leaders and ISRs in ZooKeeper, as a ZooKeeper-mode controller with this `config` would."""
 
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
@@ -68,17 +70,17 @@ class ByRequests:
         self._leaders: dict[int, SimulatedLeader] = {}
         self._in_kraft_mode: dict[int, SimulatedBroker] = {}
 
-    def begin(self, node_id: int, broker: SimulatedBroker | None, config: KafkaConfig, release: str | None) -> None:
+    def begin(self, node_id: int, broker: SimulatedBroker, config: KafkaConfig, release: str | None) -> None:
         oldest = releases.oldest([release or jars.DEFAULT_VERSION, FULL_REQUESTS_SINCE])
         rules = ReplicaRules(node_id, knows_full_requests=oldest == FULL_REQUESTS_SINCE)
         replicas = self._replicas[node_id] = SimulatedReplicas(rules, self._logs(node_id))
-        if broker is not None:
-            server, lag_ms = server_of(broker), config.integer("replica.lag.time.max.ms", LAG_MS_MAX)
-            rules.broker_epoch, broker.zk_replicas = lambda: broker.epoch, replicas
+        server, lag_ms = server_of(broker), config.integer("replica.lag.time.max.ms", LAG_MS_MAX)
+        rules.broker_epoch, broker.zk_replicas = lambda: broker.epoch, replicas
+        if mode_of(config) is not Mode.ZOOKEEPER:
             self._leaders[node_id] = SimulatedLeader(server, self._leaders, lag_ms / 1000)
             server.keep_isrs = self._leaders[node_id].run
-            if not broker.is_zk_broker:
-                self._in_kraft_mode[node_id] = broker
+        if not broker.is_zk_broker:
+            self._in_kraft_mode[node_id] = broker
 
     def _logs(self, node_id: int) -> dict[PartitionName, Uuid]:
         """Map each partition left on a simulated broker's disk by its previous run to the partition's topic id."""
@@ -94,9 +96,8 @@ class ByRequests:
         self._replicas.pop(node_id, None)
         self._in_kraft_mode.pop(node_id, None)
 
-    def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
-        brokers = {each: self._replicas[each] for each in registered}
-        ZooKeeperController(tree, brokers, config).update_topics()
+    def control(self, tree: Tree, live: list[UpdateMetadataBroker], config: KafkaConfig, work: Work) -> None:
+        ZooKeeperController(tree, {each.id: self._replicas[each.id] for each in live}, config, work).update_topics(live)
 
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
         def behind() -> int:
@@ -125,13 +126,13 @@ class FromImage:
         self._leader = leader
         self._catching_up: set[int] = set()
 
-    def begin(self, node_id: int, broker: SimulatedBroker | None, config: KafkaConfig, release: str | None) -> None:
+    def begin(self, node_id: int, broker: SimulatedBroker, config: KafkaConfig, release: str | None) -> None:
         self._catching_up.add(node_id)
 
     def format(self, node_id: int) -> None:
         """Do nothing, since these brokers store no replicas."""
 
-    def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
+    def control(self, tree: Tree, live: list[UpdateMetadataBroker], config: KafkaConfig, work: Work) -> None:
         """Do nothing: leaders and ISRs in ZooKeeper stay as they were copied from the real cluster."""
 
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:

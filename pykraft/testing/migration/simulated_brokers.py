@@ -1,9 +1,8 @@
-"""The simulated brokers of a local migration, which register in an in-memory ZooKeeper as real brokers would."""
+"""Starts and stops the simulated brokers of a local migration."""
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -11,21 +10,19 @@ from typing import Any, Final
 
 from pykraft.broker.broker import SimulatedBroker, join, running, server_of
 from pykraft.common.address import HostPort
+from pykraft.common.polling import poll
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses, mode_of
-from pykraft.migration_tools.setting_readers import AUTHORIZER
 from pykraft.testing.errors import ControllerError
+from pykraft.testing.migration.admin_requests.service import AdminServices
 from pykraft.testing.migration.nodes import read_config
 from pykraft.testing.migration.replication import Leader, Replication
+from pykraft.testing.migration.zookeeper_sessions import RACK, ZooKeeperSessions
 from pykraft.zookeeper import paths, znodes
-from pykraft.zookeeper.acl_znodes import ResourceType
-from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from pykraft.zookeeper.fake.tree import Event
-from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData, failed_index
 
-RACK: Final = "broker.rack"
-WATCH_INTERVAL_S: Final = 0.02
+METADATA_TIMEOUT_S: Final = 2.0
 SHUTDOWN_TIMEOUT_S: Final = 120.0
 """The timeout of a controlled shutdown. In a large cluster, the controller has many leader changes to write."""
 
@@ -33,9 +30,9 @@ SHUTDOWN_TIMEOUT_S: Final = 120.0
 class SimulatedBrokers:
     """A `NodeGroup` of simulated brokers, which start out running in ZooKeeper mode. Call `close` at the end.
 
-    `files` has their server.properties files. In ZooKeeper mode, a broker is represented only by its znodes. In the
-    other modes it also runs as a `SimulatedBroker` with `options[id]`. `leader` returns the active controller, if there
-    is one.
+    `files` has their server.properties files. Each runs as a `SimulatedBroker` with `options[id]`. `leader` returns the
+    active controller, if there is one. Only with `serves_admins` do the brokers listen on the ports that their files
+    name, and serve admin clients.
     """
 
     def __init__(
@@ -45,31 +42,26 @@ class SimulatedBrokers:
         leader: Leader,
         options: Mapping[int, Mapping[str, Any]],
         replication: Replication,
+        *,
+        serves_admins: bool,
     ) -> None:
         self._paths, self._zookeeper, self._leader, self._options = dict(files), zookeeper, leader, dict(options)
-        self._replication = replication
+        self._replication, self._serves_admins = replication, serves_admins
         self._brokers: dict[int, SimulatedBroker] = {}
+        """The brokers in migration mode and KRaft mode."""
+        self._in_zookeeper_mode: dict[int, SimulatedBroker] = {}
         self._first: SimulatedBroker | None = None
         """The first started broker, whose thread all others share. A hundred threads would compete for the GIL."""
         self._stopped: set[int] = set()
-        self._controlled: object = None
-        self._has_news = False
-        """Whether a tool may have written something for ZooKeeper's controller since that last looked."""
-        self._sessions: dict[int, int] = {}
-        self._stack = ExitStack()
-        for node_id, path in files.items():
-            replication.begin(node_id, None, read_config(path), options[node_id].get("release"))
-            self._register(node_id)
-        if (holder := self._holder()) is not None and holder in self._sessions:
-            self._create_ephemeral(holder, paths.CONTROLLER, self._content(paths.CONTROLLER))
-        zookeeper.tree.on_commit.append(self._notice)
-        self._stack.callback(zookeeper.tree.on_commit.remove, self._notice)
-        self._control()
-        closed = threading.Event()
-        watcher = threading.Thread(target=self._watch, args=[closed], name="zookeeper-controller", daemon=True)
-        watcher.start()
-        self._stack.callback(watcher.join)
-        self._stack.callback(closed.set)
+        configs = {node_id: read_config(path) for node_id, path in files.items()}
+        brokers = {node_id: self._prepare(node_id, config) for node_id, config in configs.items()}
+        with ExitStack() as self._stack:
+            self._sessions = ZooKeeperSessions(zookeeper, replication, configs)
+            self._stack.callback(self._sessions.close)
+            self._admins = AdminServices(self._sessions)
+            for node_id, broker in brokers.items():
+                self._launch(broker, configs[node_id])
+            self._stack = self._stack.pop_all()
 
     def __iter__(self) -> Iterator[int]:
         return iter(self._paths)
@@ -99,28 +91,25 @@ class SimulatedBrokers:
 
     def start(self, node_id: int) -> None:
         self._stopped.discard(node_id)
-        mode = mode_of(config := read_config(self._paths[node_id]))
-        if mode is not Mode.KRAFT:
-            self._brokers.pop(node_id, None)  # As Kafka's brokers do, it discards its copy of the metadata log.
-        if (broker := self._brokers.get(node_id)) is not None:
-            broker.kind = "kraft"
-        elif mode is not Mode.ZOOKEEPER:
-            broker = self._new(node_id, mode)
-        self._replication.begin(node_id, broker, config, self._options[node_id].get("release"))
-        if mode is not Mode.KRAFT:
-            self._register(node_id)
-        self._control()
-        if broker is None:
-            return
-        if node_id in self._brokers:
-            broker.start()
-            return
-        self._brokers[node_id] = broker
-        if self._first is None:
-            self._stack.enter_context(running([broker]))
-            self._first = broker
-        else:
-            join(broker, self._first)
+        broker = self._prepare(node_id, config := read_config(self._paths[node_id]))
+        self._launch(broker, config)
+        if broker.is_zk_broker:
+            self._sessions.register(node_id, config)
+        self._sessions.control()
+
+    def address(self, node_id: int) -> str:
+        """Return the `host:port` of a broker's listener."""
+        config = read_config(self._paths[node_id])
+        return str(config.listeners[config.inter_broker_listener_name])
+
+    def wait_usable(self) -> None:
+        """Wait a moment until each running broker lists all running brokers. A test's fault may prevent that."""
+
+        def is_usable() -> bool:
+            brokers = [each for each in (self._brokers | self._in_zookeeper_mode).values() if each.running]
+            return all(each.live_brokers.issuperset(other.broker_id for other in brokers) for each in brokers)
+
+        poll(is_usable, METADATA_TIMEOUT_S)
 
     def wait_started(self, node_id: int, timeout_s: float) -> None:
         if node_id in self._brokers:
@@ -137,15 +126,11 @@ class SimulatedBrokers:
     def kill(self, node_id: int) -> None:
         """Kill a broker, and delete its ephemeral znodes at once, without a ZooKeeper session timeout."""
         self._stopped.add(node_id)
-        if (broker := self._brokers.get(node_id)) is not None and broker.running:
+        broker = self._in_zookeeper_mode.pop(node_id, None) or self._brokers.get(node_id)
+        if broker is not None and broker.running:
             broker.kill()
-        with self._zookeeper.lock:
-            self._zookeeper.tree.delete_ephemerals(self._sessions.get(node_id, 0))
-            if self._has(paths.broker_id(node_id)):
-                self._write([Delete(paths.broker_id(node_id), ANY_VERSION)])
-            if self._holder() == node_id:
-                self._write([Delete(paths.CONTROLLER, ANY_VERSION)])
-        self._control()
+        self._sessions.expire(node_id)
+        self._sessions.control()
 
     def runs(self, node_id: int) -> bool:
         """Return whether a broker is running.
@@ -153,7 +138,7 @@ class SimulatedBrokers:
         The call also advances the simulation: it elects a ZooKeeper-mode controller if needed, and lets an unfenced
         broker rejoin its ISRs.
         """
-        self._control()
+        self._sessions.control()
         broker = self._brokers.get(node_id)
         if broker is not None and broker.running and not broker.fenced:
             with suppress(ControllerError, OSError):  # The next call tries again.
@@ -169,107 +154,56 @@ class SimulatedBrokers:
         self._replication.format(node_id)
         self.change_options(node_id, seed=self._options[node_id].get("seed", 0) + 1)
 
-    def _new(self, node_id: int, mode: Mode) -> SimulatedBroker:
-        config = read_config(self._paths[node_id])
-        addresses: Sequence[HostPort] = [HostPort.parse(each) for each in controller_addresses(config)]
+    def _prepare(self, node_id: int, config: KafkaConfig) -> SimulatedBroker:
+        """Return the broker for a start. As in Kafka, it keeps its metadata log only for a start in KRaft mode."""
+        mode, broker = mode_of(config), self._brokers.pop(node_id, None)
+        if broker is None or mode is not Mode.KRAFT:
+            broker = self._new(node_id, config)
+        if mode is Mode.ZOOKEEPER:
+            self._in_zookeeper_mode[node_id] = broker
+            server_of(broker).channel.cut_off()  # It knows of no KRaft controller.
+        else:
+            self._brokers[node_id] = broker
+        broker.kind = "kraft" if mode is Mode.KRAFT else "zookeeper"
+        self._replication.begin(node_id, broker, config, self._options[node_id].get("release"))
+        return broker
+
+    def _launch(self, broker: SimulatedBroker, config: KafkaConfig) -> None:
+        server = server_of(broker)
+        if self._serves_admins:
+            broker.port = HostPort.parse(self.address(broker.broker_id)).port
+            server.start_admin = self._admins.starter(server, config)
+        elif mode_of(config) is Mode.ZOOKEEPER:
+            return
+        if server.loop is not None:
+            broker.start()
+        elif self._first is None:
+            self._stack.enter_context(running([broker]))
+            self._first = broker
+        else:
+            join(broker, self._first)
+
+    def _new(self, node_id: int, config: KafkaConfig) -> SimulatedBroker:
+        is_alone = mode_of(config) is Mode.ZOOKEEPER
+        addresses = [HostPort("", 0)] if is_alone else [*map(HostPort.parse, controller_addresses(config))]
         return SimulatedBroker(
             node_id,
-            znodes.decode_cluster_id(self._content(paths.CLUSTER_ID)),
+            cluster_id_in(self._zookeeper) or "",
             addresses[0],
             controllers=addresses,
-            kind="kraft" if mode is Mode.KRAFT else "zookeeper",
+            kind="zookeeper",
             rack=config.get(RACK) or None,
             listener_name=config.inter_broker_listener_name,
             **self._options[node_id],
         )
 
-    # -- znodes of the brokers -------------------------------------------------------------------------------------
 
-    def _register(self, node_id: int) -> None:
-        """Write a broker's znode in /brokers/ids. The ports of its listeners are bound, but refuse connections."""
-        config = read_config(self._paths[node_id])
-        plain = next(iter(config.listeners.values()))
-        registration = znodes.BrokerRegistration(
-            version=5,
-            host=plain.host,
-            port=plain.port,
-            timestamp_ms=self._zookeeper.now_ms(),
-            endpoints=[f"{name}://{address}" for name, address in config.listeners.items()],
-            rack=config.get(RACK) or None,
-            listener_security_protocol_map=dict.fromkeys(config.listeners, "PLAINTEXT"),
-        )
-        wanted = [*paths.PERSISTENT_PATHS, *(_acl_paths() if config.is_set(AUTHORIZER) else ())]
-        with self._zookeeper.lock:
-            for path in sorted({each for leaf in wanted for each in (*paths.ancestors(leaf), leaf)}):
-                if not self._has(path):
-                    self._write([Create(path, acls=WORLD_ALL)])
-            self._sessions[node_id] = self._zookeeper.new_session_id()
-            self._create_ephemeral(node_id, paths.broker_id(node_id), znodes.encode_broker_registration(registration))
-
-    def _create_ephemeral(self, node_id: int, path: str, data: bytes | None, *more: Op) -> None:
-        """Create a znode in a broker's session. It replaces the znode that the cluster's first znodes may include."""
-        with self._zookeeper.lock:
-            old = [Delete(path, ANY_VERSION)] if self._has(path) else []
-            new = Create(path, data, ephemeral=True, acls=WORLD_ALL)
-            self._zookeeper.tree.multi([*old, new, *more], self._sessions[node_id], ())
-
-    def _control(self) -> None:
-        """Elect a ZooKeeper-mode controller if there is none, and let it work if anything has changed."""
-        with self._zookeeper.lock:
-            with suppress(znodes.ZnodeError, KeyError):  # A tool may have damaged or deleted one of Kafka's znodes.
-                registered = [each for each in self._sessions if self._has(paths.broker_id(each))]
-                if registered and not self._has(paths.CONTROLLER):
-                    self._elect(min(registered, key=[*self._paths].index))
-                holder, seen = self._holder(), (registered, self._content(paths.CONTROLLER_EPOCH))
-                if holder is not None and holder in registered and (seen != self._controlled or self._has_news):
-                    self._controlled = seen
-                    self._replication.control(self._zookeeper.tree, registered, read_config(self._paths[holder]))
-            self._has_news = False
-
-    def _notice(self, events: Sequence[Event]) -> None:
-        self._has_news = self._has_news or any(
-            each.path.startswith(("/admin/", paths.CONTROLLER)) or paths.parent(each.path) == paths.BROKER_TOPICS
-            for each in events
-        )
-
-    def _watch(self, closed: threading.Event) -> None:
-        while not closed.wait(WATCH_INTERVAL_S):
-            if self._has_news or not self._has(paths.CONTROLLER):
-                self._control()
-
-    def _elect(self, node_id: int) -> None:
-        if not self._has(paths.CONTROLLER_EPOCH):
-            self._zookeeper.tree.multi([Create(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(0))], 0, ())
-        epoch = znodes.decode_controller_epoch(self._content(paths.CONTROLLER_EPOCH)) + 1
-        holder = znodes.Controller(broker_id=node_id, timestamp_ms=self._zookeeper.now_ms(), kraft_controller_epoch=-1)
-        raised = SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), ANY_VERSION)
-        self._create_ephemeral(node_id, paths.CONTROLLER, znodes.encode_controller(holder), raised)
-
-    def _holder(self) -> int | None:
-        data = self._content(paths.CONTROLLER)
-        with suppress(znodes.ZnodeError):
-            return None if data is None else znodes.decode_controller(data).broker_id
-        return None
-
-    def _has(self, path: str) -> bool:
-        return path in self._zookeeper.tree.nodes
-
-    def _content(self, path: str) -> bytes | None:
-        node = self._zookeeper.tree.nodes.get(path)
-        return None if node is None else node.data
-
-    def _write(self, ops: list[Op]) -> None:
-        with self._zookeeper.lock:
-            assert failed_index(self._zookeeper.tree.multi(ops, 0, ())) is None, ops
+def cluster_id_in(zookeeper: FakeZooKeeper) -> str | None:
+    """Return the cluster's id, or None if its znode is missing or damaged, which the migration reports."""
+    with suppress(KeyError, znodes.ZnodeError):
+        return znodes.decode_cluster_id(zookeeper.get(paths.CLUSTER_ID))
+    return None
 
 
 def _is_unfenced(node_id: int, image: MetadataImage) -> bool:
     return node_id in image.brokers and not image.brokers[node_id].fenced
-
-
-def _acl_paths() -> list[str]:
-    """Return the znodes that a broker's authorizer creates at its start."""
-    stores = [
-        paths.acl_resource_type(pattern, kind.znode_name) for pattern in paths.PatternType for kind in ResourceType
-    ]
-    return [*stores, paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -19,11 +19,9 @@ from pykraft.testing.migration.local_copy import LocalCopy, default_files, is_re
 from pykraft.testing.migration.nodes import LocalNodes, edit_config, local_plan, read_config
 from pykraft.testing.migration.ports import Ports
 from pykraft.testing.migration.replication import FromImage, Leader, Replication
-from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
+from pykraft.testing.migration.simulated_brokers import SimulatedBrokers, cluster_id_in
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from pykraft.zookeeper.paths import CLUSTER_ID
-from pykraft.zookeeper.znodes import ZnodeError, decode_cluster_id
 
 ZOOKEEPER: Final = "in-memory:2181"
 CANNOT_OBEY: Final = "{}: simulated brokers cannot obey this setting, so leave out simulated=True"
@@ -47,11 +45,13 @@ class SimulatedNodes(LocalNodes):
         broker_options: Mapping[int, Mapping[str, Any]] | None = None,
         controller_options: Mapping[str, Any] | None = None,
         replication: Callable[[Leader], Replication] = FromImage,
+        serves_admins: bool = False,
     ) -> None:
         """Write the nodes' files and start the brokers. Raises ConfigError.
 
         The files come from `copy`, or else have Kafka's defaults; their zookeeper.connect ends with `chroot`.
         `broker_options` go to `SimulatedBroker`, by broker id, and `controller_options` to `controller()`.
+        `serves_admins` opens the brokers to admin clients, so leave it off if ZooKeeper has real credentials.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
         self._copy = copy = copy or LocalCopy(
@@ -76,11 +76,16 @@ class SimulatedNodes(LocalNodes):
                 self.version,
                 self.ports,
                 controller_options or {},
-                _cluster_id(zookeeper),
+                cluster_id_in(zookeeper),
             )
             self.replication = replication(lambda: self.leader)
             self._brokers = simulated = SimulatedBrokers(
-                paths[Kind.BROKER], zookeeper, lambda: self.leader, options, self.replication
+                paths[Kind.BROKER],
+                zookeeper,
+                lambda: self.leader,
+                options,
+                self.replication,
+                serves_admins=serves_admins,
             )
             stack.callback(simulated.close)
             super().__init__(zookeeper, directory, plan, simulated, threads)
@@ -122,12 +127,6 @@ class SimulatedNodes(LocalNodes):
     def leader(self) -> Controller | None:
         """The active controller, if there is one now."""
         return self.controllers.leader
-
-
-def _cluster_id(zookeeper: FakeZooKeeper) -> str | None:
-    with suppress(KeyError, ZnodeError):  # The migration reports a missing or damaged znode.
-        return decode_cluster_id(zookeeper.get(CLUSTER_ID))
-    return None
 
 
 def options_of(settings: Mapping[str, str | None]) -> dict[str, Any]:

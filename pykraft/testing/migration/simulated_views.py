@@ -1,4 +1,4 @@
-"""Gives the orchestrator the metadata of simulated brokers, which have no client listener and store no records."""
+"""Gives the orchestrator the metadata of simulated brokers, which store no records."""
 
 from __future__ import annotations
 
@@ -26,16 +26,15 @@ class SimulatedViews:
         if (broker := self._in_kraft_mode.get(broker_id)) is not None:
             return broker.metadata_log.read(partial(_view_of_image, broker_id, topics))
         replicas = self._replicas[broker_id]
-        hosted = replicas.partitions.copy()
-        led = {key for key, state in hosted.items() if state.leader == broker_id}
-        wanted = set(topics)
+        metadata = replicas.metadata
+        led = {key for key, state in replicas.partitions.copy().items() if state.leader == broker_id}
         partitions = {
-            key: PartitionView(state.leader_epoch, frozenset(state.isr), key in led)
-            for key, state in (hosted | replicas.metadata).items()  # ZooKeeper's controller sends only LeaderAndIsr.
-            if key[0] in wanted
+            (name, number): PartitionView(state.leader_epoch, frozenset(state.isr), (name, number) in led)
+            for name in topics
+            if name in metadata.topics
+            for number, state in metadata.topics[name].partitions.items()
         }
-        has_kraft_controller = replicas.has_kraft_controller and bool(replicas.live_brokers)
-        return BrokerView(replicas.revision > 0, has_kraft_controller, partitions)
+        return BrokerView(bool(metadata.brokers), metadata.has_kraft_controller, partitions)
 
     async def end_offsets(self, broker_id: int, leader_epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         return dict.fromkeys(leader_epochs, 0)

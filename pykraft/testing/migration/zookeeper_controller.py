@@ -9,18 +9,27 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import chain
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
+from pykraft.broker.metadata.zk_replica_rules import PartitionName
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.values import is_enabled
 from pykraft.image.model import NO_LEADER
-from pykraft.migration.propagator import LEADER_AND_ISR_VERSION, STOP_REPLICA_VERSION
+from pykraft.migration.propagator import (
+    LEADER_AND_ISR_VERSION,
+    LEADER_DURING_DELETE,
+    STOP_REPLICA_VERSION,
+    UPDATE_METADATA_VERSION,
+)
 from pykraft.protocol.messages import leader_and_isr_request as api
 from pykraft.protocol.messages import stop_replica_request as stop
+from pykraft.protocol.messages import update_metadata_request as update
 from pykraft.protocol.uuids import Uuid, random_uuid, uuid_from_text, uuid_to_text
 from pykraft.testing.migration.admin_znodes import AdminZnodes, delete_recursively
 from pykraft.zookeeper import paths, znodes
@@ -33,35 +42,58 @@ DELETE_TOPIC_ENABLE: Final = "delete.topic.enable"
 EPOCH_DURING_DELETE: Final = -2
 
 
+@dataclass(slots=True)
+class Work:
+    """What ZooKeeper's controller has to look at, besides the `admin_znodes`.
+
+    `topics` have changed in ZooKeeper; None means all. The other fields have what admin requests ask for.
+    """
+
+    topics: Collection[str] | None = ()
+    reassignments: dict[PartitionName, list[int]] = field(default_factory=dict)
+    preferred: Collection[PartitionName] = ()
+    unclean: Collection[PartitionName] = ()
+
+
 class ZooKeeperController:
     """Updates the topics in `tree` once, as a ZooKeeper-mode controller would. The caller holds the tree's lock.
 
-    `brokers` are the registered brokers by id, and `config` is the controller's server.properties.
+    `brokers` are the replicas of the registered brokers by id, and `config` is the controller's server.properties.
     """
 
-    def __init__(self, tree: Tree, brokers: Mapping[int, SimulatedReplicas], config: KafkaConfig) -> None:
-        self._tree, self._brokers = tree, brokers
+    def __init__(self, tree: Tree, brokers: Mapping[int, SimulatedReplicas], config: KafkaConfig, work: Work) -> None:
+        self._tree, self._brokers, self._work, self._id = tree, brokers, work, config.node_id
         self._epoch = znodes.decode_controller_epoch(tree.nodes[paths.CONTROLLER_EPOCH].data)
         self._is_unclean = self._unclean_at(paths.broker_config(None), default=config.boolean(UNCLEAN))
         self._wanted = AdminZnodes(tree, may_delete=is_enabled(config.get(DELETE_TOPIC_ENABLE, "true")))
 
-    def update_topics(self) -> None:
-        """Bring every topic up to date, and send the brokers their LeaderAndIsr."""
-        topics = []
-        for name in [*self._tree.nodes[paths.BROKER_TOPICS].children]:
+    def update_topics(self, live: list[update.UpdateMetadataBroker]) -> None:
+        """Bring the topics up to date, and send the `live` brokers their LeaderAndIsr and UpdateMetadata."""
+        topics, metadata = [], []
+        for name in self._topic_names():
             with suppress(znodes.ZnodeError, KeyError, ValueError):  # The migration reports a damaged topic.
                 topic = znodes.decode_topic_assignment(name, self._tree.nodes[paths.topic(name)].data)
-                topic_state = self._update_topic(name, topic)
-                if name not in self._wanted.deletions or not self._delete(name, topic):
+                topic_state, is_marked = self._update_topic(name, topic), name in self._wanted.deletions
+                metadata.append(_metadata_of(topic_state, is_marked=is_marked))
+                if not is_marked or not self._delete(name, topic):
                     topics.append(topic_state)
         self._wanted.write_open_reassignments()
+        epochs: dict[str, Any] = {"controller_id": self._id, "controller_epoch": self._epoch, "broker_epoch": -1}
         for broker_id, replicas in self._brokers.items():
             hosted = [
                 replace(topic, partition_states=[each for each in topic.partition_states if broker_id in each.replicas])
                 for topic in topics
             ]
-            request = api.LeaderAndIsrRequestData(controller_epoch=self._epoch, broker_epoch=-1, topic_states=hosted)
-            replicas.apply(request, LEADER_AND_ISR_VERSION)
+            replicas.apply(api.LeaderAndIsrRequestData(**epochs, topic_states=hosted), LEADER_AND_ISR_VERSION)
+            request = update.UpdateMetadataRequestData(**epochs, topic_states=metadata, live_brokers=live)
+            replicas.apply(request, UPDATE_METADATA_VERSION)
+
+    def _topic_names(self) -> list[str]:
+        work, wanted = self._work, self._wanted
+        if work.topics is None:
+            return [*self._tree.nodes[paths.BROKER_TOPICS].children]
+        partitions = chain(work.reassignments, work.preferred, work.unclean, wanted.reassignments, wanted.elections)
+        return sorted({*work.topics, *wanted.deletions, *(name for name, _ in partitions)})
 
     def _update_topic(self, name: str, topic: TopicAssignment) -> api.LeaderAndIsrTopicState:
         if topic.topic_id is None:
@@ -85,17 +117,19 @@ class ZooKeeperController:
         state = znodes.decode_partition_state(name, number, node.data)
         if state.controller_epoch > self._epoch:  # Kafka logs "Aborted leader election".
             return None
-        steps, wanted = [state], self._wanted.reassignments.get(key)
+        steps, asked = [state], self._work.reassignments.get(key)
+        wanted = asked or self._wanted.reassignments.get(key)
         may_move = name not in self._wanted.deletions or _is_moving(topic, number)
         if wanted and may_move and self._reassign(name, topic, number, wanted):
             steps.append(replace(state, leader_epoch=state.leader_epoch + 1))
         live = [each for each in topic.partitions[number] if each in self._brokers]
         able = [each for each in live if self._brokers[each].logs.get(key) in (None, topic_id)]
-        steps += _steps(steps[-1], live, able, is_unclean=is_unclean, prefers=key in self._wanted.elections)
+        prefers = key in self._wanted.elections or key in self._work.preferred
+        steps += _steps(steps[-1], live, able, is_unclean=is_unclean or key in self._work.unclean, prefers=prefers)
         if target := _reached_target(topic, number, steps[-1]):
             steps += _steps(steps[-1], target, target, is_unclean=False, prefers=False)
             self._assign(name, topic, number, target, [], [])
-        elif wanted and _is_moving(topic, number):
+        elif wanted and not asked and _is_moving(topic, number):
             self._wanted.open_reassignments[key] = wanted
         for state in steps[1:]:
             self._write(path, znodes.encode_partition_state(replace(state, controller_epoch=self._epoch)))
@@ -122,7 +156,7 @@ class ZooKeeperController:
         removing = [each for each in origin if each not in target]
         adding = [each for each in target if each not in origin]
         is_new = (topic.partitions[number], topic.removing_replicas.get(number, [])) != (target + removing, removing)
-        if is_new:
+        if is_new or not _is_moving(topic, number):  # Kafka also writes an assignment that stays as it is.
             self._assign(name, topic, number, target + removing, adding, removing)
         return is_new
 
@@ -168,6 +202,22 @@ class ZooKeeperController:
 
     def _write(self, path: str, data: bytes) -> None:
         self._tree.multi([SetData(path, data, ANY_VERSION)], 0, ())
+
+
+def _metadata_of(topic: api.LeaderAndIsrTopicState, *, is_marked: bool) -> update.UpdateMetadataTopicState:
+    """Describe a topic for UpdateMetadata. Brokers forget a topic as soon as it is marked for deletion."""
+    states = [
+        update.UpdateMetadataPartitionState(
+            partition_index=each.partition_index,
+            leader=LEADER_DURING_DELETE if is_marked else each.leader,
+            leader_epoch=each.leader_epoch,
+            isr=each.isr,
+            zk_version=each.partition_epoch,
+            replicas=each.replicas,
+        )
+        for each in topic.partition_states
+    ]
+    return update.UpdateMetadataTopicState(topic.topic_name, topic.topic_id, states)
 
 
 def _is_moving(topic: TopicAssignment, number: int) -> bool:

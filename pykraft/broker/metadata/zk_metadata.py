@@ -1,0 +1,62 @@
+"""What UpdateMetadata has told a broker in ZooKeeper mode; no IO. Source: ZkMetadataCache.scala."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from pykraft.image.model import BrokerRegistration, Endpoint, PartitionRegistration, TopicImage
+from pykraft.migration.propagator import LEADER_DURING_DELETE
+from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData
+from pykraft.protocol.uuids import ZERO_UUID, Uuid
+
+
+class ZkMetadata(msgspec.Struct, frozen=True):
+    """The live brokers, the topics and the controller. The value never changes, so that any thread can read it."""
+
+    brokers: Mapping[int, BrokerRegistration] = {}
+    topics: Mapping[str, TopicImage] = {}
+    topics_by_id: Mapping[Uuid, TopicImage] = {}
+    controller_id: int = -1
+    has_kraft_controller: bool = False
+
+    def updated(self, request: UpdateMetadataRequestData) -> ZkMetadata:
+        """Return the metadata after a request. A topic with a new id loses the partitions of the old one."""
+        topics, by_id = dict(self.topics), dict(self.topics_by_id)
+        for sent in request.topic_states:
+            partitions = {}
+            if (old := topics.pop(sent.topic_name, None)) is not None:
+                by_id.pop(old.id, None)
+                partitions = dict(old.partitions) if sent.topic_id in (old.id, ZERO_UUID) else {}
+            for each in sent.partition_states:
+                if each.leader == LEADER_DURING_DELETE:
+                    partitions.pop(each.partition_index, None)
+                else:
+                    partitions[each.partition_index] = PartitionRegistration(
+                        tuple(each.replicas), tuple(each.isr), each.leader, each.leader_epoch, each.zk_version
+                    )
+            if partitions:
+                topics[sent.topic_name] = by_id[sent.topic_id] = TopicImage(sent.topic_name, sent.topic_id, partitions)
+        brokers = {each.id: live_broker(each) for each in request.live_brokers}
+        return ZkMetadata(brokers, topics, by_id, request.controller_id, request.is_kraft_controller)
+
+
+def live_broker(broker: UpdateMetadataBroker) -> BrokerRegistration:
+    """Return a live broker as an image would have it."""
+    listeners = tuple(
+        Endpoint(each.listener, each.host, each.port, each.security_protocol) for each in broker.endpoints
+    )
+    return BrokerRegistration(
+        broker.id,
+        -1,
+        ZERO_UUID,
+        listeners,
+        (),
+        broker.rack,
+        fenced=False,
+        in_controlled_shutdown=False,
+        is_migrating_zk_broker=False,
+        directories=(),
+        registration_offset=-1,
+    )

@@ -1,0 +1,209 @@
+"""Admin clients use the simulated brokers of a migration as they use Kafka's."""
+
+import json
+import logging
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from confluent_kafka import KafkaError, KafkaException, Producer
+from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+
+from pykraft import testing
+from pykraft.cli.main import main
+from pykraft.protocol.messages import alter_partition_reassignments_request as moves
+from pykraft.protocol.messages import create_partitions_request as more
+from pykraft.protocol.messages import create_topics_request as create
+from pykraft.protocol.messages import elect_leaders_request as elect
+from pykraft.protocol.messages import incremental_alter_configs_request as configs
+from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
+from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
+from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
+from pykraft.protocol.messages.list_partition_reassignments_request import ListPartitionReassignmentsRequestData
+from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
+from tests.support.waiting import until
+from tests.testing.migration.tool_stories import Tool, error_names
+from tests.testing.migration.twins import AUTHORIZER, QUICK, TIMEOUT_S, ask
+
+both_ways = pytest.mark.parametrize(
+    "m",
+    [pytest.param(True, marks=pytest.mark.integration), pytest.param(False, marks=pytest.mark.kafka)],
+    ids=["simulated", "real"],
+    indirect=True,
+)
+
+
+@pytest.fixture
+def m(request, tmp_path):
+    options = {"simulated": getattr(request, "param", True), "topics": {"orders": 1}, **QUICK, **AUTHORIZER}
+    with testing.kafka_migration(tmp_path, **options) as migration:
+        yield migration
+
+
+@pytest.fixture
+def tool(m):
+    with closing(Tool(m)) as opened:
+        yield opened
+
+
+def new_topic(name, *replicas, timeout_ms=30_000):
+    topic = create.CreatableTopic(name, -1, -1, [create.CreatableReplicaAssignment(0, [*replicas])])
+    return create.CreateTopicsRequestData([topic], timeout_ms), 7
+
+
+def move(name, replicas):
+    topic = moves.ReassignableTopic(name, [moves.ReassignablePartition(0, replicas)])
+    return moves.AlterPartitionReassignmentsRequestData(topics=[topic]), 0
+
+
+def set_config(kind, name, key, value):
+    resource = configs.AlterConfigsResource(kind, name, [configs.AlterableConfig(key, 0, value)])
+    return configs.IncrementalAlterConfigsRequestData([resource]), 1
+
+
+def leader_at(broker, topic="orders"):
+    wanted = MetadataRequestData([MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
+    return next((each.leader_id for each in ask(broker.address, wanted, 12).topics[0].partitions), None)
+
+
+def eventually(condition, what):
+    until(condition, what, deadline_s=TIMEOUT_S)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("stage", [None, "dual-write", "finalized"])
+def test_confluent_kafka_and_kafka_python_work_in_every_mode(m, stage):
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        import kafka.admin
+
+    if stage:
+        m.advance(stage)
+    admin = AdminClient({"bootstrap.servers": m.bootstrap_servers})
+    admin.create_topics([NewTopic("one", 2, 2, config={"retention.ms": "5"})])["one"].result(TIMEOUT_S)
+
+    def retention():
+        (described,) = admin.describe_configs([ConfigResource("topic", "one")]).values()
+        return described.exception(TIMEOUT_S) is None and described.result()["retention.ms"].value
+
+    eventually(lambda: retention() == "5", "the topic has its config")
+    with closing(kafka.admin.KafkaAdminClient(bootstrap_servers=m.bootstrap_servers)) as python:
+        python.create_topics({"two": {"num_partitions": 1, "replication_factor": 1}})
+        python.delete_topics(["one"])
+        eventually(lambda: sorted(python.list_topics()) == ["orders", "two"], "the topics have changed")
+    assert [leader_at(each) in (1, 2) for each in m.brokers] == [True, True]
+
+
+@both_ways
+def test_what_only_zookeeper_mode_does(m, tool):
+    other = m.broker(3 - json.loads(m.zookeeper.get("/controller"))["brokerid"])
+    assert error_names(ask(other.address, *new_topic("new", 1))) == ["NOT_CONTROLLER"]
+    assert error_names(ask(other.address, *set_config(2, "orders", "retention.ms", "9"))) == []
+    assert json.loads(m.zookeeper.get("/config/topics/orders"))["config"]["retention.ms"] == "9"
+    assert error_names(ask(other.address, *set_config(4, str(other.broker_id), "ssl.key.password", "x"))) != []
+    assert tool.send(*new_topic("unknown-replica", 1, 9)) == []
+    assert tool.send(*new_topic("leaderless", 9, timeout_ms=300)) == ["REQUEST_TIMED_OUT"]
+    assert "leaderless" in m.zookeeper.get_children("/brokers/topics")
+    ask(other.address, MetadataRequestData([MetadataRequestTopic(name="automatic")]), 12)
+    eventually(lambda: leader_at(other, "automatic") in (1, 2), "Metadata has created a topic")
+
+    config = {"version": 1, "config": {"log.retention.ms": "7"}}
+    acl = {"principal": "User:z", "permissionType": "Allow", "operation": "Read", "host": "*"}
+    tool.write([("/config/brokers/<default>", config), ("/kafka-acl/Topic/a", {"version": 1, "acls": [acl]})])
+    tool.write([("/config/clients/c", {"version": 1, "config": {"producer_byte_rate": "7"}})])
+    seen = tool.described(other)
+    assert (seen["configs"][""], seen["acls"], len(seen["quotas"])) == ({}, [], 1), "only quotas need no notification"
+
+    assert tool.send(*new_topic("away", 2)) == tool.send(*new_topic("both", 1, 2)) == []
+    assert tool.send(*new_topic("doomed", 1, 2)) == []
+    m.broker(2).stop()
+    eventually(lambda: tool.described(m.broker(1))["brokers"] == [1], "broker 1 knows that it is alone")
+    assert tool.send(*move("unknown-replica", [2])) == ["INVALID_REPLICA_ASSIGNMENT"]
+    assert tool.send(*move("both", [2])) == []
+    (listed,) = ask(m.broker(1).address, ListPartitionReassignmentsRequestData(topics=None), 0).topics
+    assert (listed.name, listed.partitions[0].removing_replicas) == ("both", [1])
+    grow = more.CreatePartitionsRequestData([more.CreatePartitionsTopic("both", 2, None)], 30_000), 3
+    assert tool.send(*grow) == ["REASSIGNMENT_IN_PROGRESS"]
+    assert (tool.send(*move("both", None)), tool.send(*move("both", None))) == ([], ["NO_REASSIGNMENT_IN_PROGRESS"])
+    unclean = elect.ElectLeadersRequestData(1, [elect.TopicPartitions("away", [0])], 30_000), 2
+    assert tool.send(*unclean) == ["ELIGIBLE_LEADERS_NOT_AVAILABLE"]
+    delete = DeleteTopicsRequestData(topic_names=["doomed"], timeout_ms=30_000), 5
+    assert (tool.send(*delete), tool.send(*delete)) == ([], ["UNKNOWN_TOPIC_OR_PARTITION"])
+    assert tool.send(*new_topic("doomed", 1)) == ["TOPIC_ALREADY_EXISTS"]
+
+    m.broker(2).start()
+    m.zookeeper.wait(lambda zk: "doomed" not in zk.get_children("/brokers/topics"), TIMEOUT_S)
+    seen = tool.described(m.broker(2))
+    assert (seen["configs"][""], len(seen["acls"])) == (config["config"], 1), "a start reads all znodes"
+
+
+@pytest.mark.integration
+def test_a_broker_whose_update_metadata_is_held_shows_the_old_leader(m):
+    m.advance("dual-write")
+    old = leader_at(m.broker(2))
+    hold = m.controller.on("UpdateMetadata", broker=2, hold=True, times=None)
+    m.controller.reassign("orders", 0, [3 - old, old])
+    m.controller.elect_leader("orders", 0)
+    eventually(lambda: leader_at(m.broker(1)) == 3 - old, "broker 1 shows the new leader")
+    assert leader_at(m.broker(2)) == old
+    hold.remove()
+    eventually(lambda: leader_at(m.broker(2)) == 3 - old, "broker 2 shows the new leader")
+
+
+@pytest.mark.integration
+def test_a_request_waits_while_the_controller_is_not_in_migration_mode(m, caplog):
+    m.advance("quorum")
+    m.broker(2).restart("migration")
+    assert error_names(ask(m.broker(2).address, *set_config(2, "orders", "retention.ms", "9"))) == []
+    with ThreadPoolExecutor() as pool:
+        response = pool.submit(ask, m.broker(2).address, *new_topic("new", 2))
+        eventually(lambda: "broker 1, is not in migration mode yet" in caplog.text, "the broker logs why it waits")
+        assert not response.done()
+        m.broker(1).stop()
+        assert error_names(response.result(TIMEOUT_S)) == []
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("stage", [None, "finalized"])
+def test_records_groups_and_transactions_are_refused_at_once(m, stage, caplog):
+    if stage:
+        m.advance(stage)
+    caplog.set_level(logging.WARNING)
+    results = []
+    producer = Producer({"bootstrap.servers": m.bootstrap_servers})
+    producer.produce("orders", b"x", on_delivery=lambda error, _: results.append(error.code()))
+    assert (producer.flush(TIMEOUT_S), results) == (0, [KafkaError.UNSUPPORTED_VERSION])
+    admin = AdminClient({"bootstrap.servers": m.bootstrap_servers})
+    with pytest.raises(KafkaException, match="UNSUPPORTED_VERSION"):
+        admin.delete_consumer_groups(["g"])["g"].result(TIMEOUT_S)
+    for request in (FindCoordinatorRequestData(key="t", key_type=1), 3), (InitProducerIdRequestData("t"), 4):
+        assert error_names(ask(m.broker(1).address, *request)) == ["UNSUPPORTED_VERSION"]
+    for api in "Produce", "FindCoordinator", "InitProducerId":
+        assert f"do not serve {api}: leave out simulated=True" in caplog.text
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "data", [b"{", b"[]", b'{"version":1,"config":{"producer_byte_rate":"x"}}', b"[" * 9999], ids=len
+)
+def test_a_damaged_znode_affects_only_its_entity(m, tool, data):
+    entities = "/config/clients/c", "/config/users/u", "/config/topics/a", "/config/brokers/1", "/kafka-acl/Topic/a"
+    assert tool.write([(path, data) for path in (*entities, "/brokers/topics/a")]) == []
+    tool.write([("/config/changes/config_change_", data), ("/kafka-acl-changes/acl_changes_", b"Topic:a")])
+    assert (tool.send(*new_topic("b", 1)), tool.send(*new_topic("a", 1))) == ([], ["TOPIC_ALREADY_EXISTS"])
+    m.broker(2).restart()
+    assert [name for name, _ in sorted(tool.described(m.broker(2))["partitions"])] == ["b", "orders"]
+
+
+@pytest.mark.integration
+def test_the_status_of_a_simulated_migration(m, capsys):
+    m.advance("dual-write")
+    command = [
+        "migration",
+        "status",
+        "--zookeeper",
+        m.zookeeper.address,
+        "--bootstrap-controller",
+        m.controller.address,
+    ]
+    assert main(command) == 0, capsys.readouterr().out
