@@ -6,12 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.broker.network.listener import BrokerListener
 from pykraft.cli.main import main
 from pykraft.config.properties import Properties
 from pykraft.migration import zk_records
 from pykraft.migration_tools.orchestrator import behaviour_check, partitions, runner
 from pykraft.testing.migration.local_copy import LocalCopy
 from pykraft.testing.migration.ports import Ports
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 from .secured_cluster import BROKER, CONTROLLER, config, write_cluster
 
@@ -54,6 +56,15 @@ def test_a_rehearsal_migrates_a_secured_cluster_using_the_clusters_own_settings(
     assert "fenced-broker-listed" in caplog.text
     assert "not-compared" not in log
     assert "site-secret" not in log + json.dumps(result)
+
+
+@pytest.mark.integration
+def test_a_rehearsal_serves_its_credentials_to_no_client(tmp_path, real_nodes, rehearse, monkeypatch):
+    listeners, bind = [], BrokerListener.bind
+    monkeypatch.setattr(BrokerListener, "bind", lambda self, stack: listeners.append(self) or bind(self, stack))
+    monkeypatch.setattr(FakeZooKeeper, "address", property(lambda _: pytest.fail("ZooKeeper listens")))
+    code, _, log = rehearse(write_cluster(tmp_path, real_nodes), "--timeout", "60")
+    assert (code, {each.dispatcher for each in listeners}) == (0, {None}), log
 
 
 @pytest.mark.integration

@@ -27,7 +27,8 @@ def reaches_state(m, name, timeout_s=TIMEOUT_S):
 
 
 def assert_write(m, topic, *, succeeds, with_producer_id=True):
-    with suppress(FaultError):  # Simulated brokers serve no clients.
+    with suppress(FaultError):
+        assert m.lab  # Simulated brokers store no records.
         timeout_ms = 1000 * (TIMEOUT_S if succeeds else IN_VAIN_S)
         is_idempotent = succeeds and with_producer_id
         settings = {"message.timeout.ms": timeout_ms, "enable.idempotence": is_idempotent, "log_level": 0}
