@@ -170,7 +170,7 @@ def test_records_groups_and_transactions_are_refused_at_once(m, stage, caplog):
         m.advance(stage)
     caplog.set_level(logging.WARNING)
     results = []
-    producer = Producer({"bootstrap.servers": m.bootstrap_servers})
+    producer = Producer({"bootstrap.servers": m.bootstrap_servers, "enable.idempotence": bool(stage)})
     producer.produce("orders", b"x", on_delivery=lambda error, _: results.append(error.code()))
     assert (producer.flush(TIMEOUT_S), results) == (0, [KafkaError.UNSUPPORTED_VERSION])
     admin = AdminClient({"bootstrap.servers": m.bootstrap_servers})
@@ -178,7 +178,7 @@ def test_records_groups_and_transactions_are_refused_at_once(m, stage, caplog):
         admin.delete_consumer_groups(["g"])["g"].result(TIMEOUT_S)
     for request in (FindCoordinatorRequestData(key="t", key_type=1), 3), (InitProducerIdRequestData("t"), 4):
         assert error_names(ask(m.broker(1).address, *request)) == ["UNSUPPORTED_VERSION"]
-    for api in "Produce", "FindCoordinator", "InitProducerId":
+    for api in "Produce", "FindCoordinator":
         assert f"do not serve {api}: leave out simulated=True" in caplog.text
 
 

@@ -181,7 +181,7 @@ def test_unknown_stages_brokers_and_modes_raise_fault_error(kafka_migration):
         (lambda: m.broker(3), r"\[1, 2\]"),
         (lambda: m.broker(1).restart("migrating"), "migration"),
         (m.broker(1).start, "is running"),
-        (lambda: m.bootstrap_servers, "simulated"),
+        (lambda: m.broker(1).process, "simulated"),
     ]:
         with pytest.raises(FaultError, match=named):
             wrong()

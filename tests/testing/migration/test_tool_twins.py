@@ -75,8 +75,7 @@ def tell(tools, seed, steps):
         compare(tools, f"elections of phase {number}", obeys=obeys, writes=writes, with_events=False)
         for _ in range(steps):
             by_znodes = obeys and rng.random() < 0.3
-            # Kafka's controller does not write the removal of a last quota to ZooKeeper, which would stop the rollback.
-            step = (znode_writes(rng),) if by_znodes else admin_request(rng, removes_quotas=not writes)
+            step = (znode_writes(rng),) if by_znodes else admin_request(rng, in_dual_write=writes)
             for tool in tools:
                 tool.watch()
             one, other = (each.write(*step) if by_znodes else each.send(*step) for each in tools)

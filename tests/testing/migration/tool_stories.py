@@ -26,7 +26,8 @@ from pykraft.protocol.messages.describe_user_scram_credentials_request import De
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from tests.testing.migration.twins import TIMEOUT_S, ask
 
-TOPICS = "a", "b", "c.d", "c_d"
+PLAIN = "plain"
+TOPICS = "a", "b", "c.d", "c_d", PLAIN
 REPLICAS = [1], [2], [1, 2], [2, 1]
 WAIT_MS = 30_000
 REASSIGN, ELECT = "/admin/reassign_partitions", "/admin/preferred_replica_election"
@@ -44,23 +45,27 @@ WATCHED = [
 WATCHED_PARENTS = "/brokers/topics", "/admin/delete_topics", "/config/changes", "/kafka-acl-changes"
 
 
-def admin_request(rng, *, removes_quotas):
-    """Return a request and its version. About half of them are wrong in some way."""
+def admin_request(rng, *, in_dual_write):
+    """Return a request and its version. About half of them are wrong in some way.
+
+    In dual write, no request deletes a quota, a credential or a topic with configs, because Kafka gets those wrong.
+    """
     pick, name = rng.choice, rng.choice(TOPICS)
     replicas = pick([*REPLICAS, *REPLICAS, [1, 1], []])
     setting = pick([("retention.ms", "1000"), ("retention.ms", "x"), ("cleanup.policy", "compact"), ("unknown", "1")])
     of_brokers = pick([("log.retention.ms", "5000"), ("log.retention.ms", "x"), ("log.dirs", "/x")])
-    resource, entry = pick([((2, name), setting), ((2, name), setting), ((4, ""), of_brokers)])
+    has_configs = name != PLAIN
+    resource, entry = pick([*[((2, name), setting)] * 3 * has_configs, ((4, ""), of_brokers)])
     acl = 2, name, pick([3, 4]), f"User:{rng.getrandbits(32)}", "*", 3, 3
     assigned, repeated = ([create.CreatableReplicaAssignment(0, each)] for each in (pick(REPLICAS), [1, 1]))
     topic = create.CreatableTopic(
-        name, -1, -1, assigned, [create.CreatableTopicConfig(*setting)] * (rng.random() < 0.3)
+        name, -1, -1, assigned, [create.CreatableTopicConfig(*setting)] * (rng.random() < 0.3 * has_configs)
     )
     wrong = create.CreatableTopic(*pick([("no/name", 1, 1), ("x", 0, 1), ("x", 1, 3), ("x", -1, -1, repeated)]))
     added = more.CreatePartitionsTopic(name, pick([1, 2, 2, 3]), [more.CreatePartitionsAssignment(pick(REPLICAS))])
     move = moves.ReassignablePartition(pick([0, 0, 0, 1]), pick([replicas, replicas, replicas, [9]]))
     quota = quotas.OpData(
-        pick(["producer_byte_rate"] * 4 + ["unknown"]), pick([1000.0, 2000.0]), rng.random() < 0.4 * removes_quotas
+        pick(["producer_byte_rate"] * 4 + ["unknown"]), pick([1000.0, 2000.0]), rng.random() < 0.4 * (not in_dual_write)
     )
     entity = [quotas.EntityData(*each) for each in pick(ENTITIES)]
     change = configs.AlterConfigsResource(*resource, [configs.AlterableConfig(entry[0], pick([0, 0, 1]), entry[1])])
@@ -69,7 +74,7 @@ def admin_request(rng, *, removes_quotas):
         [
             *[(create.CreateTopicsRequestData([topic], WAIT_MS, rng.random() < 0.1), 7)] * 3,
             (create.CreateTopicsRequestData([wrong], WAIT_MS), 7),
-            (DeleteTopicsRequestData(topic_names=[name], timeout_ms=WAIT_MS), 5),
+            (DeleteTopicsRequestData(topic_names=[PLAIN if in_dual_write else name], timeout_ms=WAIT_MS), 5),
             (more.CreatePartitionsRequestData([added], WAIT_MS), 3),
             *[(moves.AlterPartitionReassignmentsRequestData(topics=[moves.ReassignableTopic(name, [move])]), 0)] * 2,
             (elect.ElectLeadersRequestData(pick([0, 0, 1]), [elect.TopicPartitions(name, [0])], WAIT_MS), 2),
@@ -82,7 +87,12 @@ def admin_request(rng, *, removes_quotas):
             ),
             *[(quotas.AlterClientQuotasRequestData([quotas.EntryData(entity, [quota])]), 1)] * 2,
             (scram.AlterUserScramCredentialsRequestData(upsertions=[credential]), 0),
-            (scram.AlterUserScramCredentialsRequestData([scram.ScramCredentialDeletion("u", 1)]), 0),
+            (
+                scram.AlterUserScramCredentialsRequestData(
+                    [scram.ScramCredentialDeletion("nobody" if in_dual_write else "u", 1)]
+                ),
+                0,
+            ),
             (CreateAclsRequestData([AclCreation(*acl)]), 3),
             (DeleteAclsRequestData([DeleteAclsFilter(2, name, 1, None, None, 1, 1)]), 3),
         ]

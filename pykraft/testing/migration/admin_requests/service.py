@@ -33,6 +33,8 @@ from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
 from pykraft.migration_tools.setting_readers import AUTHORIZER, SECRET, SUPER_USERS
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
+from pykraft.protocol.messages.init_producer_id_response import InitProducerIdResponseData
 from pykraft.testing.migration.admin_requests.changes import ZooKeeperChanges
 from pykraft.testing.migration.admin_requests.routing import Router
 from pykraft.testing.migration.admin_requests.znode_image import ZnodeImage
@@ -90,7 +92,15 @@ class AdminServices:
                 stack.callback(each.close)
             nursery.start_soon(_close_at_the_end, stack)
             services = _ZooKeeperServices(server, config, router, nursery, *images)
+        listener.handlers[ApiKey.INIT_PRODUCER_ID] = _init_producer_id
         listener.dispatcher = Dispatcher(services)
+
+
+async def _init_producer_id(request: InitProducerIdRequestData, version: int) -> InitProducerIdResponseData:
+    """Give an idempotent producer an id, so that its first record fails at once. It would retry a rejection."""
+    if request.transactional_id is None:
+        return InitProducerIdResponseData(producer_id=0, producer_epoch=0)
+    return InitProducerIdResponseData(error_code=ErrorCode.UNSUPPORTED_VERSION)
 
 
 async def _close_at_the_end(stack: ExitStack) -> None:
