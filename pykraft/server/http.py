@@ -27,6 +27,8 @@ from pykraft.errors import PykraftError
 
 log = logging.getLogger(__name__)
 
+_JOINED_BYTES_MAX: Final = 1024 * 1024
+"""A larger body is sent apart from its head, since copying it would keep other threads waiting."""
 CONNECTIONS_MAX: Final = 100
 HEAD_BYTES_MAX: Final = 16 * 1024
 BODY_BYTES_MAX: Final = 256 * 1024
@@ -245,7 +247,9 @@ class _Connection:
         headers = {"Content-Type": body.type, "Content-Length": str(len(body.body)), **body.headers}
         response = h11.Response(status_code=status, headers=[*headers.items()], reason=status.phrase)
         parts = (response, h11.Data(data=body.body if self._wants_body else b""), h11.EndOfMessage())
-        await self._stream.send_all(b"".join(http.send(part) or b"" for part in parts))
+        pieces = [piece for part in parts for piece in http.send_with_data_passthrough(part) or ()]
+        for piece in pieces if len(body.body) > _JOINED_BYTES_MAX else [b"".join(pieces)]:
+            await self._stream.send_all(piece)
         if http.our_state is not h11.DONE or http.their_state is not h11.DONE:
             return False
         http.start_next_cycle()

@@ -31,6 +31,7 @@ from pykraft.journal.journal import Journal, has_readers
 from pykraft.journal.request import Request, RequestT, ResponseT
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.diagnostics import diagnostic_interceptor
+from pykraft.server.scheduler import Scheduling
 from pykraft.testing.controller_group import ControllerGroup
 from pykraft.testing.controller_thread import START_TIMEOUT_S, ControllerThread
 from pykraft.testing.errors import ControllerEndedError, ImpossibleWaitError, WaitTimeoutError
@@ -701,6 +702,14 @@ def group_of(handle: Handle) -> ControllerGroup:
     return handle._group  # noqa: SLF001 - hidden from users, not from this module
 
 
+def read_in_thread(handle: Handle, fn: Callable[[MetadataImage], T]) -> T:
+    """Call `fn` with the committed image in a worker thread, while the controller responds to heartbeats and voters.
+
+    Changes wait meanwhile, so `fn` should only copy what a longer job needs.
+    """
+    return group_of(handle).call(lambda node: node.writer.read(fn, Scheduling.THREAD))
+
+
 def copied_image_of(handle: Handle) -> MetadataImage:
     """Return a copy of the committed image, for pykraft's own work that is too long for the controller's thread."""
-    return handle.read(lambda image: image)
+    return read_in_thread(handle, detached)

@@ -1,8 +1,8 @@
 """Lists the image's topics or brokers for a route, and waits for them, without keeping the controller busy.
 
-The controller's thread only copies entities: at first those that the request can select, and during a wait those that
-each commit has changed. The route's worker thread converts and compares them. So a wait sees even a state that lasts
-for one commit.
+The route works on copies: at first of the entities that the request can select, and during a wait of those that each
+commit has changed. So a wait sees even a state that lasts for one commit. Only the copies of a commit are made in the
+controller's thread.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pykraft.image.model import ResourceType, TopicImage
 from pykraft.log_tools.image_json import broker_to_json, topic_to_json
 from pykraft.log_tools.secrets import json_without_secrets
 from pykraft.protocol.uuids import uuid_from_text
-from pykraft.testing.handle import Handle, group_of
+from pykraft.testing.handle import Handle, group_of, read_in_thread
 from pykraft.testing.http.lists import INSTEAD_SHOWN_MAX, Waiting, encoded, selector
 from pykraft.testing.http.responses import Json
 from pykraft.testing.http.routes import Given
@@ -122,6 +122,6 @@ def list_entities(handle: Handle, kind: Entities, arguments: Waiting, given: Giv
     with group.state.timeline.watching(copy_changed):
         deadline_s = real_time.monotonic() + (arguments.wait_s or 0)
         group.wait_for(group.available, arguments.wait_s or 0)
-        commits.appendleft(handle.read(copy_candidates))
+        commits.appendleft(read_in_thread(handle, copy_candidates))
         group.wait_for(has_enough, deadline_s - real_time.monotonic())
     return [encoded(kind.to_json(found[key])) for key in arguments.require(sorted(found), instead)]
