@@ -6,7 +6,7 @@ import re
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -187,7 +187,7 @@ class ConversationPage:
         shared = _Parts(
             lambda address: matching(ConversationAddress(only=address.only)),
             cache(partial(_row, first, lines, ConversationAddress())),
-            cache(partial(self._side, first, lines)),
+            lru_cache(len(_CHOICES))(partial(self._side, first, lines)),
         )
         for place, addresses in places.items():
             yield [self._view(address, place, size, self.version, shared) for address in addresses]

@@ -17,6 +17,7 @@ from pykraft.ui.site import document, policy_hash, static, style
 
 STEPS_MAX: Final = 500
 """The number of latest timeline steps that an exported file contains."""
+_REMEMBERED_STEPS_MAX: Final = 25
 
 
 AddressT = TypeVar("AddressT", bound=Address)
@@ -51,6 +52,8 @@ def exported(page: Exportable[AddressT], progress: Progress) -> str:
     for done, found in enumerate(page.views(steps), 1):
         for view in found:
             views[view.link] = [nodes.add(node) for node in view.nodes]
+        if not done % _REMEMBERED_STEPS_MAX:
+            nodes.forget_elements()
         progress(done, len(steps))
     newest = found[0]
     content = {
@@ -101,6 +104,10 @@ class _Nodes:
         number = self._number((node.tag, *attributes.items(), *children), (node.tag, attributes, children))
         self._seen[id(node)] = node, number
         return number
+
+    def forget_elements(self) -> None:
+        """Free the rendered elements so far. One that is added again gets the same index."""
+        self._seen = {}
 
     def _number(self, key: object, entry: object) -> int:
         number = self._numbers.setdefault(key, len(self.found))
