@@ -422,7 +422,7 @@ class ZkPlanner:
         if not touched:
             return []
         names = {resource.name for resource in touched}
-        wanted = _entries_by_resource([acl for acl in image.acls.values() if acl.resource_name in names])
+        wanted = _entries_by_resource(image.acls_named(names).values())
         return [_write_acls(resource, wanted.get(resource, [])) for resource in sorted(touched)]
 
     # -- delegation tokens ---------------------------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 import pytest
 
+from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.config.errors import ConfigError
 from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey
@@ -9,6 +10,7 @@ from pykraft.protocol.errors import ErrorCode as E
 from pykraft.testing import cluster
 from tests.broker.serving import serving
 from tests.client_libraries.raw_records import batch, list_offset, produce
+from tests.support.work import calls_by_thread
 
 
 @pytest.fixture(scope="module")
@@ -68,3 +70,15 @@ def test_a_follower_serves_list_offsets_only_for_the_debugging_replica_id():
         wanted = [{"name": "t", "partitions": [{"timestamp": -1}]}]
         responses = [two.send(2, message(ApiKey.LIST_OFFSETS, replica_id=each, topics=wanted), 7) for each in (-1, -2)]
     assert [each.topics[0].partitions[0].error_code for each in responses] == [E.NOT_LEADER_OR_FOLLOWER, E.NONE]
+
+
+@pytest.mark.integration
+def test_describe_log_dirs_for_one_partition_does_not_place_all_replicas_again(broker, monkeypatch):
+    broker.create_topic("placed")
+    wanted = [{"topic": "placed", "partitions": [0, 0, 99]}, {"topic": "unknown", "partitions": [0]}]
+    request = message(ApiKey.DESCRIBE_LOG_DIRS, topics=wanted)
+    first = broker.send(1, request, 4).results
+    placements = calls_by_thread(monkeypatch, LogDirs, "placement")
+    assert broker.send(1, request, 4).results == first
+    assert [(each.name, len(each.partitions)) for each in first[0].topics] == [("placed", 1)]
+    assert not placements

@@ -46,9 +46,13 @@ async def handle(context: ClientContext, request: DescribeClientQuotasRequestDat
             "Invalid entity filter component combination. IP filter component should not be used with user or clientId"
             " filter component."
         )
+    found = context.image.client_quotas
+    if request.strict and all(each.match_type != MatchType.SPECIFIED for each in request.components):
+        named = tuple(sorted((each.entity_type, each.match) for each in request.components))
+        found = {named: found[named]} if named in found else {}
     entries = [
         EntryData([EntityData(*each) for each in entity], [ValueData(*each) for each in quotas.items()])
-        for entity, quotas in context.image.client_quotas.items()
+        for entity, quotas in found.items()
         if _matches(entity, request)
     ]
     return DescribeClientQuotasResponseData(entries=entries)

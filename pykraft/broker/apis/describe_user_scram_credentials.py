@@ -10,6 +10,8 @@ from collections import Counter
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
+from pykraft.controller.scram import ScramMechanism
+from pykraft.image.model import ScramKey
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequestData
@@ -28,8 +30,10 @@ async def handle(
     context: ClientContext, request: DescribeUserScramCredentialsRequestData
 ) -> DescribeUserScramCredentialsResponseData:
     credentials: dict[str, list[CredentialInfo]] = {}
-    for (mechanism, user), credential in sorted(context.image.scram.items()):
-        credentials.setdefault(user, []).append(CredentialInfo(mechanism, credential.iterations))
+    scram = context.image.scram
+    named = {ScramKey(mechanism, each.name) for each in request.users or () for mechanism in ScramMechanism}
+    for key in sorted(filter(scram.__contains__, named) if named else scram):
+        credentials.setdefault(key.user, []).append(CredentialInfo(key.mechanism, scram[key].iterations))
     response = DescribeUserScramCredentialsResponseData()
     for user, count in Counter([each.name for each in request.users or ()] or [*credentials]).items():
         if count > 1:

@@ -5,6 +5,7 @@ Source: KafkaApis.handleInitProducerIdRequest.
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Final
 
 from pykraft.broker.context import ClientContext
@@ -56,5 +57,5 @@ def _may_write_some_topic(context: ClientContext) -> bool:
 
     This tries the resource name of each ACL, and the empty name, which stands for a topic without ACLs of its own.
     """
-    names = {"", *(acl.resource_name for acl in context.image.acls.values())}
+    names = chain([""], (acl.resource_name for acl in context.image.acls.values()))
     return any(context.authorize(AclOperation.WRITE, AclResourceType.TOPIC, name) for name in names)

@@ -38,14 +38,15 @@ def directory_paths(context: ClientContext) -> dict[str, Uuid]:
 async def describe(
     context: ClientContext, request: DescribeLogDirsRequestData
 ) -> described.DescribeLogDirsResponseData:
-    wanted = {(topic.topic, index) for topic in request.topics or () for index in topic.partitions}
+    topics = context.image.topics_by_name
+    named = (each for each in request.topics or () if each.topic in topics)
+    wanted = (TopicPartition(topics[each.topic].id, index) for each in named for index in each.partitions)
     replicas, log_dirs = context.services.replicas, context.services.log_dirs
     by_directory: dict[Uuid, dict[str, list[described.DescribeLogDirsPartition]]] = {each: {} for each in log_dirs.ids}
-    for key, directory in log_dirs.placement().items():
+    for key, directory in (log_dirs.placement() if request.topics is None else log_dirs.placement_of(wanted)).items():
         replica = replicas.partitions[key]
-        if request.topics is None or (replica.topic, replica.index) in wanted:
-            partition = described.DescribeLogDirsPartition(replica.index, replica.log.size_bytes)
-            by_directory[directory].setdefault(replica.topic, []).append(partition)
+        partition = described.DescribeLogDirsPartition(replica.index, replica.log.size_bytes)
+        by_directory[directory].setdefault(replica.topic, []).append(partition)
 
     def result(path: str, directory: Uuid) -> described.DescribeLogDirsResult:
         if directory in log_dirs.offline:

@@ -6,6 +6,7 @@ Sources: LogManager.scala, AssignmentsManager.java, ReplicaManager.handleLogDirF
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Final
 
 import trio
@@ -62,6 +63,12 @@ class LogDirs:
                 counts[placed[key]] += 1
         self._placed = placed
         return placed
+
+    def placement_of(self, keys: Iterable[TopicPartition]) -> dict[TopicPartition, Uuid]:
+        """Return the directories of those of these partitions of which the broker has a replica."""
+        own, ids = [key for key in keys if key in self._replicas.partitions], self.ids
+        placed = self._placed if all(self._placed.get(key) in ids for key in own) else self.placement()
+        return {key: placed[key] for key in own}
 
     def move(self, directories: dict[TopicPartition, Uuid]) -> None:
         """Move replicas to other log directories instantly."""
