@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from pykraft.lab import jars
+from pykraft.lab.errors import LabError
 
 CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "pykraft", "bench")
 """Where generated input is kept between runs."""
@@ -26,6 +27,7 @@ AS_INSTALLED: Final = ("-XX:SharedArchiveFile=",)
 """JVM options that disable the lab's class archive, so that Kafka's start time is that of a normal installation."""
 REST_S: Final = 0.3
 """How long a process must use less than 4 % of a core to count as idle."""
+REST_WAIT_S_MAX: Final = 120
 
 
 @dataclass(slots=True)
@@ -106,12 +108,13 @@ def work_folder() -> Iterator[Path]:
 
 
 def wait_for_rest(processor_s: Callable[[], float]) -> float:
-    """Wait until a process is idle, and return the CPU time that it had used by then."""
-    while True:
+    """Wait until a process is idle, and return the CPU time that it had used by then. Raises LabError."""
+    for _ in range(int(REST_WAIT_S_MAX / REST_S)):
         before_s = processor_s()
         time.sleep(REST_S)
         if processor_s() - before_s < REST_S / 25:
             return before_s
+    raise LabError(f"the process is still busy after {REST_WAIT_S_MAX} s")
 
 
 def progress(text: str) -> None:

@@ -50,7 +50,7 @@ class Result(NamedTuple):
 
     @property
     def growth(self) -> float:
-        return self.large.seconds / self.usual.seconds
+        return self.large.seconds / max(self.usual.seconds, 1e-6)
 
     @property
     def is_missed(self) -> bool:

@@ -41,6 +41,8 @@ def cost_of(work: Callable[[], object], pid: int) -> Cost:
     Path(f"/proc/{pid}/clear_refs").write_text("5")  # This resets VmHWM.
     before_mb, before_s = resident_mb(pid), processor_s(pid)
     result = work()
+    if pid != os.getpid():
+        time.sleep(_POLL_S)  # Another process's time is booked only when it leaves its core.
     used_s = processor_s(pid) - before_s
     return result if isinstance(result, Cost) else Cost(used_s, max(0, resident_mb(pid, "VmHWM") - before_mb))
 

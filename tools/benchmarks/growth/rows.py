@@ -33,7 +33,10 @@ from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRe
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
 from pykraft.protocol.messages.describe_log_dirs_request import DescribableLogDirTopic, DescribeLogDirsRequestData
 from pykraft.protocol.messages.describe_topic_partitions_request import DescribeTopicPartitionsRequestData, TopicRequest
-from pykraft.protocol.messages.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequestData
+from pykraft.protocol.messages.describe_user_scram_credentials_request import (
+    DescribeUserScramCredentialsRequestData,
+    UserName,
+)
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
 from pykraft.protocol.messages.list_groups_request import ListGroupsRequestData
 from pykraft.protocol.messages.list_offsets_request import (
@@ -261,6 +264,7 @@ ROWS: Final = (
     route(on.served, TOPICS, FIXED, "POST /replay/advance", {"until": {"topic": TOPIC}}),
     route(on.served, TOPICS, FIXED, "GET /replay"),
     admin(on.served, TOPICS, FIXED, _METADATA, 12, "of one topic"),
+    admin(on.served, USERS, FIXED, DescribeUserScramCredentialsRequestData([UserName("user-1")]), 0),
     page(LONG, LINEAR, "tab=partitions"),
     page(("outage",), LINEAR, "only=behind"),
     page(TOPICS, LINEAR, f"story={TOPIC}"),
@@ -342,7 +346,6 @@ ROWS: Final = (
     admin(on.cluster, TOPICS, LINEAR, DescribeLogDirsRequestData(None), 4, "of all"),
     admin(on.cluster, TOPICS, FIXED, ListGroupsRequestData(), 4),
     admin(on.cluster, USERS, FIXED, DescribeClientQuotasRequestData([ComponentData("user", 0, "user-1")], True), 1),
-    admin(on.cluster, USERS, LINEAR, DescribeUserScramCredentialsRequestData(None), 0),
     Row("produce()", on.cluster, WIDE, FIXED, lambda t: t.handle.produce(TOPIC, b"value", partition=1)),
     Row("records()", on.cluster, TOPICS, FIXED, lambda t: t.handle.records("topic-1")),
     Row("apply_retention()", on.cluster, TOPICS, FIXED, lambda t: t.handle.apply_retention("topic-1")),

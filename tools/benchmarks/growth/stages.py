@@ -7,7 +7,7 @@ import shutil
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from itertools import count
@@ -26,6 +26,7 @@ from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.api import response_class
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
+from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
 from pykraft.transport import BlockingConnection
 from tools.benchmarks.compare import wait_for_rest
 from tools.benchmarks.growth.processes import TIMEOUT_S, forked, processor_s, run, running
@@ -154,8 +155,11 @@ def one_broker(target: Target) -> None:
     """Start a cluster of Kafka 4.1 with one broker, whose topic has a partition with many batches."""
     target.handle = target.stack.enter_context(testing.cluster(1, release="4.1", topics={"topic-0": 1, "shared": 100}))
     target.ready["listener"] = target.handle.bootstrap_servers
+    with suppress(LabError):  # The first request only makes the broker create the topic of the offsets.
+        target.ask(FindCoordinatorRequestData("group"), 1)
     for _ in range(200 * target.scale):
         target.handle.produce("topic-0", b"value")
+    target.rest()
 
 
 def replay(target: Target) -> None:
@@ -182,6 +186,7 @@ def recorded(target: Target) -> None:
     target.ready |= {"journal": target.new_path(), "controller": target.ready["listener"]}
     options = f"--to={target.ready['listener']}", f"--journal={target.ready['journal']}", "--json"
     target.start("record", f"--listen={ANY_PORT}", *options)
+    target.ready["listener"] = target.ready["routes"][0]["listen"]
     for _ in range(300 * target.scale):
         target.ask(DescribeClusterRequestData(endpoint_type=2), 1)
     target.rest()
@@ -204,11 +209,9 @@ def migration(target: Target) -> None:
     client.start(timeout=TIMEOUT_S)
     target.stack.callback(client.close)
     target.stack.callback(client.stop)
-    target.rest()
 
 
 def dual_write(target: Target) -> None:
     """Advance a simulated migration to dual write."""
     migration(target)
     target.handle.advance("dual-write", timeout_s=TIMEOUT_S)
-    target.rest()
