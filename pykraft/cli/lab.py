@@ -8,6 +8,7 @@ import shlex
 import shutil
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -40,6 +41,9 @@ SUBCOMMANDS: Final = {
     "migrate": ("lab:add_migrate", "start a ZooKeeper cluster, migrate it to KRaft under load, and check the result"),
     "up": ("lab:add_up", "start a cluster, leave it running, and print its bootstrap.servers and processes"),
     "down": ("lab:add_down", "stop a cluster that was left running; its directory is kept"),
+    "stop": ("lab:add_stop", "stop one node of a running cluster with SIGTERM, for a controlled shutdown"),
+    "kill": ("lab:add_kill", "kill one node of a running cluster with SIGKILL"),
+    "restart": ("lab:add_restart", "start one node of a running cluster again, after stopping it if it runs"),
     "launcher": ("lab:add_launcher", "write a jar with which Kafka's own start script runs pykraft as the controller"),
 }
 
@@ -125,6 +129,31 @@ def add_down(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="directory that `lab up` printed")
     json_option(parser, 'print {"stopped": [NAME, …]}')
     parser.set_defaults(func=run_down)
+
+
+def add_stop(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of `pykraft lab stop`."""
+    _node_arguments(parser, "stop", 'print {"stopped": [NAME]}')
+    parser.set_defaults(func=partial(run_end_node, kill=False))
+
+
+def add_kill(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of `pykraft lab kill`."""
+    _node_arguments(parser, "kill", 'print {"stopped": [NAME]}')
+    parser.set_defaults(func=partial(run_end_node, kill=True))
+
+
+def add_restart(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of `pykraft lab restart`."""
+    _node_arguments(parser, "restart", 'print {"started": NAME, "address": HOST:PORT}')
+    parser.set_defaults(func=run_restart)
+
+
+def _node_arguments(parser: argparse.ArgumentParser, command: str, json_help: str) -> None:
+    parser.epilog = f"example: pykraft lab {command} broker-1 --data /tmp/pykraft-lab-x"
+    parser.add_argument("node", metavar="NODE", help="a name that `lab up` printed, such as broker-1")
+    parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="directory that `lab up` printed")
+    json_option(parser, json_help)
 
 
 def add_launcher(parser: argparse.ArgumentParser) -> None:
@@ -275,8 +304,24 @@ def run_up(options: argparse.Namespace) -> int:
 
 def run_down(options: argparse.Namespace) -> int:
     """Stop the processes that were left running."""
-    stopped = state.end(options.data)
+    return _print_stopped(options, state.end(options.data))
+
+
+def run_end_node(options: argparse.Namespace, *, kill: bool) -> int:
+    """Stop or kill one node."""
+    return _print_stopped(options, [options.node] if state.end_node(options.data, options.node, kill=kill) else [])
+
+
+def _print_stopped(options: argparse.Namespace, stopped: list[str]) -> int:
     print(json.dumps({"stopped": stopped}) if options.json else f"stopped: {', '.join(stopped) or 'none was running'}")
+    return DONE
+
+
+def run_restart(options: argparse.Namespace) -> int:
+    """Start one node again, and print how to reach it."""
+    node = state.restart_node(options.data, options.node)
+    facts = {"started": node.name, "address": node.address, **up.control_settings([node])}
+    print(json.dumps(facts) if options.json else "\n".join(f"{name}: {value}" for name, value in facts.items()))
     return DONE
 
 

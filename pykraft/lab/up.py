@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from pykraft.lab import jars, releases
 from pykraft.lab.cluster import Lab, new_cluster_id
@@ -32,11 +32,16 @@ def start_kraft_cluster(lab: Lab, brokers: int, controllers: Sequence[str], argu
 
 def connection_settings(lab: Lab) -> dict[str, str]:
     """Return `bootstrap.servers`, and `control` and `control_token` if a pykraft controller has reported them."""
-    events = [event for node in lab.nodes.values() if isinstance(node, PykraftNode) for event in node.process.events]
     return {
         "bootstrap.servers": ",".join(node.address for name, node in lab.nodes.items() if name.startswith("broker-")),
-        **{name: str(event[name]) for event in events for name in ("control", "control_token") if name in event},
+        **control_settings(lab.nodes.values()),
     }
+
+
+def control_settings(nodes: Iterable[Node]) -> dict[str, str]:
+    """Return `control` and `control_token` if a pykraft controller among the nodes has reported them."""
+    events = [event for node in nodes if isinstance(node, PykraftNode) for event in node.process.events]
+    return {name: str(event[name]) for event in events for name in ("control", "control_token") if name in event}
 
 
 def _wait(brokers: list[Node]) -> None:

@@ -121,6 +121,7 @@ READERS = [
         )
     ),
     Reader("lab", "lab down --data BAD", "BAD/lab.json"),
+    *(Reader("lab", f"lab {each} broker-0 --data BAD", "BAD/lab.json") for each in ("stop", "kill", "restart")),
     Reader("meta.properties", "controller --data BAD", "BAD/meta.properties", DATA),
     Reader("meta.properties", "log survey BAD --to survey", "BAD/meta.properties", DATA),
     Reader("properties", f"log survey {LOG} --to survey --config BAD"),

@@ -84,7 +84,7 @@ def test_a_command_group_without_a_subcommand_lists_its_subcommands(name: str, c
     [
         ("contoller", "invalid choice: 'contoller'; did you mean 'controller'?"),
         ("log veiw x", "invalid choice: 'veiw'; did you mean 'view'?"),
-        ("lab xyz", "invalid choice: 'xyz'; choose from migrate, up, down, launcher"),
+        ("lab xyz", "invalid choice: 'xyz'; choose from migrate, up, down, stop, kill, restart, launcher"),
         ("log replay x", "`pykraft log serve` replays a log to brokers"),
         ("conformance broker --bootstrap-server a:1", "`pykraft conformance endpoint` tests a running one"),
         ("lab up --mode kraf", "did you mean 'kraft'?"),

@@ -56,6 +56,35 @@ def test_up_prints_how_to_connect(
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("end", ["stop", "kill", None])
+def test_one_node_can_be_ended_and_restarted_with_its_data(tmp_path, capsys, end):
+    def pids():
+        return {each["name"]: each["pid"] for each in json.loads((tmp_path / "lab.json").read_text())["processes"]}
+
+    with Lab(tmp_path) as lab:
+        node = lab.pykraft(3001)
+        name, address, cluster_id = node.name, node.address, node.cluster_id
+        start_sleepers(lab)
+        state.leave_running(lab)
+    before, data = pids(), ("--data", str(tmp_path))
+    try:
+        if end is not None:
+            assert run(end, name, *data) == 0
+            assert [each for each, pid in before.items() if not runs(pid)] == [name]
+        capsys.readouterr()
+        assert run("restart", name, *data, "--json") == 0
+        assert json.loads(capsys.readouterr().out) == {"started": name, "address": address}
+        after = pids()
+        assert (runs(before[name]), all(map(runs, after.values()))) == (False, True)
+        assert (tmp_path / name / f"{name}.events").read_text().count(f'"{cluster_id}"') >= 2
+        assert run("kill", "broker-7", *data) == 2
+        assert "broker-0" in capsys.readouterr().err
+    finally:
+        assert run("down", *data) == 0
+    assert not any(map(runs, after.values()))
+
+
+@pytest.mark.integration
 def test_up_passes_the_fault_plan_to_the_controller(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
