@@ -200,6 +200,8 @@ def _topics(delta: MetadataDelta, image: MetadataImage, *, may_lack_partitions: 
             text = f"Topic {name} created"
             if partitions:  # Otherwise an excerpt has cut them off.
                 text += f", {'at least ' if may_lack_partitions else ''}{counted(len(partitions), 'partition')}"
+                counts = sorted({len(partition.replicas) for partition in partitions.values()})
+                text += f", replication factor {counts[0]}" + f" to {counts[-1]}" * (len(counts) > 1)
             yield Change("topic-created", text, topic=name)
             continue
         for number, before in change.partitions.items():

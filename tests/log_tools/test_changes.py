@@ -38,7 +38,7 @@ def test_a_migration_is_described_with_the_copied_topics_acls_and_quotas() -> No
     assert found[:3] == [
         "Migration from ZooKeeper: PRE_MIGRATION → MIGRATION",
         "Broker 2 unfenced",
-        "Topic payments.v1 created, 3 partitions",
+        "Topic payments.v1 created, 3 partitions, replication factor 2",
     ]
     assert "ACL added: User:bob deny write, topic prefix pay from 10.0.0.1" in found
     assert "Quota of user (default), request_percentage: 50" in found

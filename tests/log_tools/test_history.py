@@ -53,7 +53,7 @@ def test_history_filters_select_changes_by_topic_partition_broker_config_offset_
 def test_a_topic_creation_is_listed_as_one_change_even_if_it_includes_a_clear_elr_record():
     found = list(pykraft.open_log(DATA / "shapes/one-combined").history(topic="orders", until=20))
     assert [(each.offset, each.text) for each in found] == [
-        (14, "Topic orders created, 1 partition"),
+        (14, "Topic orders created, 1 partition, replication factor 1"),
         (14, "Config of topic orders, min.insync.replicas: 1"),
     ]
 
