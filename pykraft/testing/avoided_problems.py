@@ -22,8 +22,10 @@ def note(fields: Mapping[str, object], data_directory: Path) -> None:
     from pykraft.controller.migration_differences import Difference
 
     problem, text = str(fields["problem"]), f"{fields['subject']}: under Kafka's controller, {fields['consequence']}"
-    _noted.setdefault(problem, text)
-    is_loss = any(each.label == problem and each.value.is_loss for each in Difference)
+    kinds = [each.value for each in Difference if each.label == problem]
+    is_reproducible = any(not kind.not_reproduced for kind in kinds)
+    _noted.setdefault(problem, text + " (like_kafka=True reproduces it)" * is_reproducible)
+    is_loss = any(kind.is_loss for kind in kinds)
     if is_loss and any(data_directory.is_relative_to(folder) for folder in _watched.copy()):
         _losses.setdefault(problem, text)
 

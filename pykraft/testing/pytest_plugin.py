@@ -612,7 +612,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
             terminalreporter.write_line(one_line(line))
     reports = (each for group in terminalreporter.stats.values() for each in group if hasattr(each, _AVOIDED))
     if lines := avoided_problems.summary((each.nodeid, getattr(each, _AVOIDED)) for each in reports):
-        terminalreporter.section("problems that pykraft avoided; like_kafka=True reproduces most of them")
+        terminalreporter.section("problems of Kafka's controller that pykraft avoided")
         for line in lines:
             terminalreporter.write_line(one_line(line))
 

@@ -15,7 +15,7 @@ from pykraft.cli.main import parse
 from pykraft.controller.migration_differences import DifferencePolicy
 from pykraft.migration.operations import repair
 from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
-from pykraft.testing import kafka_migration, quorum
+from pykraft.testing import avoided_problems, kafka_migration, quorum
 from pykraft.testing.handle import group_of
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ, WORLD_ALL
@@ -258,3 +258,10 @@ def test_the_pytest_summary_lists_each_kafka_bug_that_pykraft_avoided_only_once(
     output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
     (line,) = [each for each in output.splitlines() if "fenced-broker-listed" in each]
     assert "test_stop[1] and 1 more: fenced broker 1" in line
+    assert [each for each in output.splitlines() if "like_kafka=True" in each] == [line]
+
+
+def test_the_pytest_summary_does_not_advise_like_kafka_for_a_problem_that_it_does_not_reproduce(tmp_path):
+    avoided_problems.take()
+    avoided_problems.note({"problem": "interrupted-write", "subject": "a claim", "consequence": "it fails"}, tmp_path)
+    assert "like_kafka" not in avoided_problems.take()["interrupted-write"]
