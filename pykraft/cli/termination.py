@@ -5,9 +5,15 @@ from __future__ import annotations
 import os
 import signal
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from types import FrameType
+from typing import Final
+
+from pykraft.common import real_time
+
+SAME_REQUEST_S: Final = 1.0
+"""Signals within this time count as one request to end."""
 
 
 def ending_signals() -> list[signal.Signals]:
@@ -33,6 +39,30 @@ def terminated_as_interrupted() -> Iterator[None]:
         if threading.current_thread() is threading.main_thread():  # Only the main thread gets signals.
             for number in _signals_without_handler():
                 stack.callback(signal.signal, number, signal.signal(number, _interrupt))
+        yield
+
+
+@contextmanager
+def ending_on_request(request_end: Callable[[], object]) -> Iterator[None]:
+    """Call `request_end` at the first Ctrl-C, SIGTERM or SIGHUP in the block, instead of raising KeyboardInterrupt.
+
+    A later signal raises it, unless it comes at once: `timeout` sends its signal both to the process and to its group.
+    """
+    first_s: float | None = None
+
+    def handle(number: int, frame: FrameType | None) -> None:
+        nonlocal first_s
+        if first_s is None:
+            first_s = real_time.monotonic()
+            request_end()
+        elif real_time.monotonic() - first_s > SAME_REQUEST_S:
+            (interrupt if callable(interrupt) else signal.default_int_handler)(signal.SIGINT, frame)
+
+    interrupt = signal.getsignal(signal.SIGINT)
+    with ExitStack() as stack:
+        if threading.current_thread() is threading.main_thread():
+            for number in ending_signals():
+                stack.callback(signal.signal, number, signal.signal(number, handle))
         yield
 
 

@@ -11,6 +11,7 @@ shares the reports. A run of the other suites, which `suite` leads, has these st
    `known` then applies the list of known failures.
 4. Summarize. `causes` groups the failures by what has to be fixed, and `abilities` says what the target can do.
 5. Write. `report` is the JSON, `terminal` and `junit` are the other outputs, and `transcript` decodes frames for them.
+   `waits` names what the run is waiting for, for the progress in `terminal`.
 
 Other commands read stored reports. `matrix` and its HTML `pages` compare them with each other and with Kafka's in
 `reference`, and `replay` sends a case's requests again. `commands` builds the command line for one case.

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pykraft.common.wording import and_more
-from pykraft.conformance.report import Cause, CauseKind, Result, Verdict, differences
+from pykraft.conformance.report import START, Cause, CauseKind, Report, Result, Verdict, differences
 
 WRONG: Final = "Wrong behaviour"
 MISSING: Final = "Missing APIs"
@@ -25,7 +25,8 @@ _NO_ERROR: Final = "0 NONE"
 def causes(results: Sequence[Result]) -> list[Cause]:
     """Return the causes of failures, warnings and blocked cases, those that affect the most cases first.
 
-    A case that lacks several APIs is listed under each. Cases that are marked as known failures are left out.
+    A broker's failed start precedes all others. A case that lacks several APIs is listed under each. Cases
+    that are marked as known failures are left out.
     """
     found: dict[tuple[CauseKind, str], list[Result]] = {}
     for result in results:
@@ -36,7 +37,11 @@ def causes(results: Sequence[Result]) -> list[Cause]:
         for (kind, key), cases in found.items()
     ]
     rank = {each.id: _WITH_CAUSE.index(each.verdict) for each in results if each.verdict in _WITH_CAUSE}
-    return sorted(titled, key=lambda cause: (-len(cause.cases), min(rank[id_] for id_ in cause.cases)))
+    of_start = {each.cause for each in results if each.step == START}
+    return sorted(
+        titled,
+        key=lambda cause: (cause.title not in of_start, -len(cause.cases), min(map(rank.__getitem__, cause.cases))),
+    )
 
 
 def by_urgency(found: Sequence[Cause], results: Sequence[Result]) -> dict[str, list[Cause]]:
@@ -58,9 +63,10 @@ def by_urgency(found: Sequence[Cause], results: Sequence[Result]) -> dict[str, l
     return {heading: each for heading, each in sections.items() if each}
 
 
-def advice(cause: Cause, command: str) -> str | None:
-    """Return what the user of `command` can do about a cause without changing the target, if anything."""
-    if cause.title == _missing_title("CreateTopics") and "--bootstrap-server" not in command:
+def advice(cause: Cause, report: Report) -> str | None:
+    """Return what the user can do about a cause of a report without changing the target, if anything."""
+    could_use_a_broker = report.target.kind == "controller" and "--bootstrap-server" not in report.command
+    if cause.title == _missing_title("CreateTopics") and could_use_a_broker:
         return "if a broker offers it, give --bootstrap-server"
     return None
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from xml.etree import ElementTree as ET
 
 from pykraft.common.junit import clean, document
-from pykraft.conformance.report import Report, Result, Verdict, differences, outcome, reason
+from pykraft.conformance.report import INTERRUPTION, Report, Result, Verdict, differences, outcome, reason
 from pykraft.conformance.rows import table
 from pykraft.conformance.transcript import text_lines
 
@@ -51,7 +51,8 @@ def _add_outcome(case: ET.Element, result: Result, cause: str | None) -> None:
             failure = ET.SubElement(case, "failure", type=result.level, message=clean(message))
             failure.text = clean("\n".join([comparison, *text_lines(result.wire)]))
         case Verdict.ERROR:
-            ET.SubElement(case, "error", message="error in the conformance suite").text = clean(result.reason)
+            message = result.reason if result.id == INTERRUPTION else "error in the conformance suite"
+            ET.SubElement(case, "error", message=clean(message)).text = clean(result.reason)
         case Verdict.SKIP:
             ET.SubElement(case, "skipped", message=clean(reason(result)))
         case Verdict.KNOWN:

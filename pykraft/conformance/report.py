@@ -16,9 +16,10 @@ import msgspec
 from pykraft.common.documents import read_json
 from pykraft.common.formats import check_format_version
 from pykraft.common.user_files import MIB
-from pykraft.conformance.case import Case
+from pykraft.conformance.case import Case, Level
 from pykraft.conformance.rows import Comparison, OneOf, rows_of
 from pykraft.conformance.wire import Sent, framed, frames
+from pykraft.controller.releases import RELEASES
 from pykraft.errors import PykraftError
 from pykraft.journal.request import Request
 from pykraft.journal.secrets import blank_response
@@ -34,6 +35,11 @@ INCONCLUSIVE: Final = "inconclusive"
 """The first word of the reason of a case that is skipped because its failure could not be confirmed."""
 CONNECT: Final = "connect"
 """The key under which `Result.stops` lists the client libraries that cannot connect at all."""
+START: Final = "taking the broker through its start"
+"""The `step` of the cases that a broker's failed start has failed or blocked."""
+INTERRUPTION: Final = "RUN-INTERRUPTED"
+"""The id of the result, with the verdict `error`, that ends the report of an interrupted run."""
+RUN_GROUP: Final = {"RUN": "the run itself"}
 
 
 class Verdict(StrEnum):
@@ -252,6 +258,12 @@ def result(case: Case[Any], verdict: Verdict, **fields: Any) -> Result:
         verdict=verdict,
         **fields,
     )
+
+
+def interruption(reason: str) -> Result:
+    """Build the result that keeps the report of an interrupted run from looking like a pass."""
+    title, (group,) = "the run is not interrupted", RUN_GROUP
+    return Result(INTERRUPTION, group, Level.MUST, title, "", str(RELEASES[0]), None, Verdict.ERROR, reason=reason)
 
 
 def summary(results: Iterable[Result]) -> dict[str, int]:

@@ -29,9 +29,10 @@ from pykraft.conformance.case import (
     decisive,
 )
 from pykraft.conformance.known import KnownFailures
-from pykraft.conformance.report import Result, Verdict, applicable, outcome, result, with_wire
+from pykraft.conformance.report import START, Result, Verdict, applicable, outcome, result, with_wire
 from pykraft.conformance.rows import plain
-from pykraft.conformance.wire import Sent
+from pykraft.conformance.waits import waiting_for
+from pykraft.conformance.wire import EarlierFailedError, Sent
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
 
@@ -47,6 +48,8 @@ The limit is needed because some cases read a large cluster's whole metadata log
 """
 NO_CONNECTION: Final = "no connection"
 """The reason for skipping all cases after one that could not connect to the target."""
+BLOCKED: Final = "blocked by the broker's start"
+"""The reason for skipping the cases that need a failed step of the start, once that has failed the run."""
 RAN_WITHOUT: Final = "ran without "
 """The start of the note of a case that passed although a part of its set-up was impossible."""
 UNREACHABLE: Final = "the target accepts no more connections"
@@ -76,7 +79,11 @@ class Target(Protocol):
         ...
 
     def require_apis(self, case: Case[Any]) -> None:
-        """Raises SkippedError when the target is known to lack what the case needs."""
+        """Raise SkippedError if the target is known to lack a need of the case, or FailedError if it fails at one."""
+        ...
+
+    async def prepare(self, cases: Sequence[Case[Any]]) -> None:
+        """Bring the target into a state in which these cases can begin."""
         ...
 
     async def facts(self) -> report.Target:
@@ -176,11 +183,11 @@ def _meant_case(pattern: str, ids: Sequence[str]) -> str | None:
 class Watcher:
     """Receives the progress of a run. This base class ignores it."""
 
-    def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
-        """Report the start of a case, which is number `number` of `count` in its group."""
+    def begins(self, group: Group[Any], case: Case[Any]) -> None:
+        """Report the start of a case."""
 
-    def ends(self, group: Group[Any], results: Sequence[Result]) -> None:
-        """Report the results of all selected cases of a group."""
+    def ends(self, result: Result) -> None:
+        """Report the result of a case."""
 
     def exited(self, note: str) -> None:
         """Report that the target's process has ended by itself."""
@@ -244,7 +251,7 @@ def _with_early_starts(
 def _will_run(case: Case[T], target: T, selection: Selection) -> bool:
     try:
         target.require_apis(case)
-    except SkippedError:
+    except (SkippedError, FailedError):
         return False
     return selection.includes(case) and selection.missing(case, target.release) is None
 
@@ -255,26 +262,27 @@ async def _run_groups(
     results: list[Result] = []
     unreachable: str | None = None
     for group in groups:
-        chosen = list(filter(selection.includes, group))
-        group_results = []
-        for number, case in enumerate(chosen, 1):
-            watcher.begins(group, case, number, len(chosen))
-            reason = selection.missing(case, target.release) or (NO_CONNECTION if unreachable else None)
-            if reason is not None:
+        for case in filter(selection.includes, group):
+            watcher.begins(group, case)
+            if reason := selection.missing(case, target.release) or (NO_CONNECTION if unreachable else None):
                 cause = unreachable if reason == NO_CONNECTION else None
-                group_results.append(result(case, Verdict.SKIP, reason=reason, cause=cause))
+                results.append(result(case, Verdict.SKIP, reason=reason, cause=cause))
+                watcher.ends(results[-1])
                 continue
-            group_results.append(await _run_with_retries(case, target, watcher, attempts, strict=selection.strict))
-            if group_results[-1].reason == NO_CONNECTION:
-                group_results[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *group_results])}"
+            with waiting_for(f'the end of "{case.title}"'):
+                found = await _run_with_retries(case, target, watcher, attempts, strict=selection.strict)
+            if found.step == START and any((each.step, each.verdict) == (START, Verdict.FAIL) for each in results):
+                found = result(case, Verdict.SKIP, reason=BLOCKED, step=START, cause=found.cause)
+            results.append(found)
+            if found.reason == NO_CONNECTION:
+                found.cause = unreachable = f"{UNREACHABLE} since {_last_cases(results)}"
             else:  # No list excuses the loss of the target, which keeps all later cases from running.
-                known.apply(group_results[-1], strict=selection.strict)
+                known.apply(found, strict=selection.strict)
             if (ended := target.take_exit()) is not None:
-                loss = f"target ended by itself during or before {_last_cases([*results, *group_results])}"
+                loss = f"target ended by itself during or before {_last_cases(results)}"
                 watcher.exited(f"The {loss}: {ended}")
-                group_results[-1] = _failed_by_exit(group_results[-1], ended, f"the {loss}")
-        watcher.ends(group, group_results)
-        results += group_results
+                results[-1] = _failed_by_exit(found, ended, f"the {loss}")
+            watcher.ends(results[-1])
     return results
 
 
@@ -292,17 +300,12 @@ def _last_cases(results: Sequence[Result]) -> str:
 
 
 async def _run_with_retries(case: Case[T], target: T, watcher: Watcher, attempts: int, *, strict: bool) -> Result:
-    try:
-        target.require_apis(case)
-    except SkippedError as skipped:
-        verdict, fields = _verdict_of_error(skipped)
-        return result(case, verdict, **fields)
     disturbed: list[tuple[Result, str]] = []
     for attempt in range(1, attempts + 1):
         epoch = target.leader_epoch
         async with _stalls() as stalls:
-            case_result = await _run(case, target)
-        if case_result.verdict in (Verdict.PASS, Verdict.SKIP) or attempt == attempts:
+            case_result = await _run(case, target, is_first=attempt == 1)
+        if case_result.verdict in (Verdict.PASS, Verdict.SKIP) or case_result.step == START or attempt == attempts:
             break
         if target.leader_epoch != epoch and Option.DISRUPTIVE not in case.options:
             disturbance = "the leader changed"
@@ -328,13 +331,15 @@ async def _run_with_retries(case: Case[T], target: T, watcher: Watcher, attempts
     return case_result
 
 
-async def _run(case: Case[T], target: T) -> Result:
+async def _run(case: Case[T], target: T, *, is_first: bool) -> Result:
     begun_s = trio.current_time()
     verdict, fields = Verdict.PASS, dict[str, Any]()
     traffic: Iterable[Sent] = ()
     omissions: list[tuple[str, Exception]] = []
     checked_s = None
     try:
+        if is_first:  # What the first attempt has shown must not turn its failure into a skip.
+            target.require_apis(case)
         async with target.case() as traffic:
             try:
                 with (
@@ -358,6 +363,8 @@ async def _run(case: Case[T], target: T) -> Result:
                 raise
     except Exception as error:
         verdict, fields = _verdict_of_error(decisive(error))
+        if isinstance(error, EarlierFailedError):
+            traffic = error.traffic
     seconds = round(trio.current_time() - begun_s, 3)
     bytes_max = PASSED_BYTES_MAX if verdict in (Verdict.PASS, Verdict.SKIP) else math.inf
     return with_wire(result(case, verdict, seconds=seconds, checked_s=checked_s, **fields), traffic, bytes_max)

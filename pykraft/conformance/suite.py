@@ -6,7 +6,7 @@ import shlex
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import redirect_stdout
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -20,9 +20,9 @@ from pykraft.conformance.case import Group, Option
 from pykraft.conformance.causes import causes
 from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.known import KnownFailures
-from pykraft.conformance.report import SUITE, Report, Result, Verdict, reason, summary
+from pykraft.conformance.report import RUN_GROUP, SUITE, Report, Result, Target, Verdict, interruption, reason, summary
 from pykraft.conformance.runner import Selection, SelectionError, T, require_target, run
-from pykraft.conformance.terminal import REASONS_MAX, Line, Progress, print_plain, report_lines
+from pykraft.conformance.terminal import REASONS_MAX, Line, Progress, Status, print_plain, report_lines
 from pykraft.journal.text import utc
 from pykraft.log.files import open_private
 
@@ -31,7 +31,7 @@ FAILED: Final = 1
 SUITE_ERROR: Final = 2
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Output:
     """The outputs of a run, and the known-failures file.
 
@@ -46,6 +46,8 @@ class Output:
     rewrite_known: bool = False
     show: Callable[[Iterable[Line]], None] = print_plain
     """Prints lines to stdout."""
+    status: Status = field(default_factory=Status)
+    is_written: bool = False
 
     def check_files(self) -> None:
         """Fail before the run, not after it, if a file cannot be written. Raises OSError."""
@@ -60,13 +62,31 @@ class Output:
 
     def write(self, report: Report) -> None:
         """Write the JSON and the JUnit XML of a report where they are wanted. Raises OSError."""
-        encoded = msgspec.json.encode(report)
-        if self.json:
-            print(encoded.decode())  # noqa: T201 - the output of --json
+        encoded, self.is_written = msgspec.json.encode(report), True
         if self.report is not None:
             _write_private(self.report, encoded + b"\n")
         if self.junit_xml is not None:
             _write_private(self.junit_xml, junit_xml(report))
+        if self.json:
+            print(encoded.decode())  # noqa: T201 - the output of --json
+
+    def publish(self, report: Report, lines: Iterable[Line]) -> None:
+        """Write the files of a report, and print its `lines`, even if one of the two fails. Raises OSError."""
+        self.status.clear()
+        try:
+            with redirect_stdout(sys.stderr if self.json else sys.stdout):
+                self.show(lines)
+        finally:
+            self.write(report)
+
+    def write_unbegun(self, kind: str) -> None:
+        """Write the report of a run that was interrupted before its first case, so that no earlier report stays."""
+        note = "The run was interrupted before its first case."
+        cases = [interruption(note)]
+        target = Target(kind, None, "", None, None, None, None, {})
+        began = utc(real_time.time_ms())
+        self.status.say(note)
+        self.write(Report(SUITE, began, "", target, {}, 0.0, summary(cases), RUN_GROUP, cases, notes=[note]))
 
 
 async def run_suite(
@@ -81,13 +101,15 @@ async def run_suite(
     FormatVersionError.
     """
     output.check_files()
-    facts = await target.facts()
-    if output.known_failures is None:
-        known = KnownFailures.of_kafka(facts)
-    else:
+    known = None
+    if output.known_failures is not None:
         known = KnownFailures.of_file(output.known_failures, rewrite=output.rewrite_known)
         selection.require(groups, known.listed)
-
+    selected = [case for group in groups for case in group if selection.includes(case)]
+    began_ms, begun_s = real_time.time_ms(), trio.current_time()
+    await target.prepare([case for case in selected if selection.missing(case, target.release) is None])
+    facts = await target.facts()
+    known = known or KnownFailures.of_kafka(facts)
     await require_target(groups, target, selection)
 
     def command(selection: Selection, *more: str) -> str:
@@ -98,11 +120,16 @@ async def run_suite(
         # --skip stays, because it can keep a failover out of a run that several cases share.
         return command(replace(selection, run=[case_id]), "-v") + (f"  # needs {needs}" if needs else "")
 
-    progress = Progress(sys.stderr, sum(selection.includes(case) for group in groups for case in group))
-    began_ms, begun_s, results = real_time.time_ms(), trio.current_time(), progress.results
+    progress = Progress(output.status, len(selected))
+    results, titles = progress.results, {group.id: group.title for group in groups}
     try:
         await run(groups, target, selection, known, progress)
-    finally:  # An interrupted run prints the groups that it has finished.
+    except BaseException:
+        progress.notes.append(note := progress.interruption)
+        results.append(interruption(note))
+        titles |= RUN_GROUP
+        raise
+    finally:
         report = Report(
             suite=SUITE,
             time=utc(began_ms),
@@ -112,15 +139,13 @@ async def run_suite(
             | {"strict": selection.strict, "like_kafka": selection.release and str(selection.release)},
             seconds=round(trio.current_time() - begun_s, 3),
             summary=summary(results),
-            groups={group.id: group.title for group in groups},
+            groups=titles,
             cases=results,
             abilities=abilities(results),
             causes=causes(results),
             notes=progress.notes,
         )
-        with redirect_stdout(sys.stderr if output.json else sys.stdout):
-            output.show(report_lines(report, again, verbose=output.verbose))
-    output.write(report)
+        output.publish(report, report_lines(report, again, verbose=output.verbose))
     if output.rewrite_known and output.known_failures is not None:
         known.write(output.known_failures, results)
     _require_tested("nothing was tested, because every selected case was skipped", results)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+import shutil
 import sys
+import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from itertools import groupby
-from typing import Any, Final, TextIO, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line, show_status
@@ -18,6 +21,8 @@ from pykraft.conformance.causes import MISSING, OUTDATED, WARNINGS, WRONG, advic
 from pykraft.conformance.report import (
     CONNECT,
     INCONCLUSIVE,
+    INTERRUPTION,
+    START,
     Cause,
     CauseKind,
     Report,
@@ -26,12 +31,15 @@ from pykraft.conformance.report import (
     Verdict,
     differences,
     is_inconclusive,
+    outcome,
     reason,
 )
 from pykraft.conformance.rows import table
 from pykraft.conformance.runner import RAN_WITHOUT, Watcher
 from pykraft.conformance.transcript import text_lines
+from pykraft.conformance.waits import Wait, innermost
 from pykraft.image.metadata_version import MetadataVersion
+from pykraft.ui.elements import shortened
 
 Line: TypeAlias = Sequence[tuple[str, str]]
 """A line of output as pairs of text and style. The style is bad, good, warn, quiet, title, or empty."""
@@ -54,43 +62,103 @@ NEXT_MAX: Final = {WRONG: 5, MISSING: 3, OUTDATED: 3, WARNINGS: 1}
 """The most causes to print under each heading of a report, so that the list of abilities fits on the same screen."""
 PROGRESS_INTERVAL_S: Final = 10.0
 """The time between two lines of progress where the output is no terminal."""
+RENEWAL_INTERVAL_S: Final = 0.5
+NAMED_WAIT_S: Final = 3.0
+"""The progress names a wait once it has lasted this long."""
+FAILURE_LINE_MAX: Final = 400
+"""The most characters of a failure that is printed during the run. The report has all of it."""
 
 
 class Status:
-    """One line of progress, which a terminal shows in place. Other outputs get a line from time to time."""
+    """One line of progress on stderr, which a terminal shows in place. Other outputs get a line from time to time.
 
-    def __init__(self, out: TextIO) -> None:
-        self._out = out
+    The line ends with what the run waits for. All methods may be called from any thread.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._status = ""
         self._shown_s = real_time.monotonic()
+        self._named: Wait | None = None
+
+    @contextmanager
+    def kept_current(self) -> Iterator[None]:
+        """Renew the line during the block, also while nothing calls `show`."""
+
+        def renew() -> None:
+            while not has_ended.wait(RENEWAL_INTERVAL_S):
+                with suppress(OSError):  # The main thread reports a broken stderr.
+                    self._write()
+
+        has_ended, thread = threading.Event(), threading.Thread(target=renew, name="pykraft progress", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            has_ended.set()
+            thread.join()
+            self.clear()
 
     def show(self, status: str) -> None:
-        if self._out.isatty():
-            show_status(self._out, status)
-        elif real_time.monotonic() - self._shown_s > PROGRESS_INTERVAL_S:
-            self._shown_s = real_time.monotonic()
-            self._out.write(f"{status}\n")
-            self._out.flush()
+        self._status = status
+        self._write()
+
+    def say(self, text: str) -> None:
+        """Print a line that stays."""
+        with self._lock:
+            if sys.stderr.isatty():
+                show_status(sys.stderr, "")
+            sys.stderr.write(f"{one_line(text)}\n")
+            sys.stderr.flush()
 
     def clear(self) -> None:
-        if self._out.isatty():
-            show_status(self._out, "")
+        with self._lock:
+            self._status = ""
+            if sys.stderr.isatty():
+                show_status(sys.stderr, "")
+
+    def _write(self) -> None:
+        with self._lock:
+            wait = innermost(NAMED_WAIT_S)
+            waiting = f"waiting {wait.seconds:.0f} s for {wait.subject}" if wait else ""
+            if not (line := "; ".join(filter(None, (self._status, waiting)))):
+                return
+            is_news = wait is not None and wait is not self._named and wait.seconds >= PROGRESS_INTERVAL_S
+            if sys.stderr.isatty():
+                show_status(sys.stderr, line[: shutil.get_terminal_size().columns - 1])
+            elif is_news or real_time.monotonic() - self._shown_s > PROGRESS_INTERVAL_S:
+                self._shown_s, self._named = real_time.monotonic(), wait
+                sys.stderr.write(f"{one_line(line)}\n")
+                sys.stderr.flush()
 
 
 class Progress(Watcher):
-    """Shows which of `total` cases runs, and keeps the results of the finished groups."""
+    """Shows which of `total` cases runs, prints each failure at once, and keeps the results."""
 
-    def __init__(self, out: TextIO, total: int) -> None:
+    def __init__(self, status: Status, total: int) -> None:
         self.results: list[Result] = []
         self.notes: list[str] = []
-        self._status = Status(out)
+        self._status = status
         self._total = total
+        self._running: str | None = None
 
-    def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
-        self._status.show(f"{group.title}, case {len(self.results) + number} of {self._total}: {case.id}")
+    @property
+    def interruption(self) -> str:
+        """A sentence that says where the run is, for its interruption."""
+        during = f" during {self._running}" if self._running else ""
+        return f"The run was interrupted{during}, after {len(self.results)} of {counted(self._total, 'case')}."
 
-    def ends(self, group: Group[Any], results: Sequence[Result]) -> None:
-        self.results += results
-        self._status.clear()
+    def begins(self, group: Group[Any], case: Case[Any]) -> None:
+        self._running = case.id
+        self._status.show(f"case {len(self.results) + 1} of {self._total}: {case.id}")
+
+    def ends(self, result: Result) -> None:
+        self.results.append(result)
+        self._running = None
+        if result.verdict in (Verdict.FAIL, Verdict.ERROR):
+            found = result.cause if result.step == START else outcome(result)
+            word = _SHOWN[result.verdict][0].removesuffix("s")
+            self._status.say(f"{result.id} {word}: {shortened(found or '', FAILURE_LINE_MAX)}")
 
     def exited(self, note: str) -> None:
         self.notes.append(note)
@@ -200,7 +268,7 @@ def _top_causes(report: Report) -> Iterator[Line]:
         yield [(heading, "title"), (f" ({more} more below)" if more > 0 else "", "quiet")]
         for cause in causes[: NEXT_MAX[heading]]:
             count = f"  {len(cause.cases):>3} {inflected(len(cause.cases), 'case'):<5}  "
-            hint = advice(cause, report.command)
+            hint = advice(cause, report)
             title = cause.title + (f": {hint}" if hint else "")
             yield [(count, "warn" if heading in (OUTDATED, WARNINGS) else "bad"), (title, "")]
 
@@ -250,7 +318,7 @@ def _notes_of(text: str) -> list[str]:
 
 def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> Iterator[Line]:
     """Yield each cause with its cases. If cases share a fault, only the first is shown in full, unless `verbose`."""
-    left = {each.id: each for each in report.cases if each.verdict in _IN_FULL}
+    left = {each.id: each for each in report.cases if each.verdict in _IN_FULL and each.id != INTERRUPTION}
 
     def in_full(result: Result) -> Iterator[Line]:
         yield from _details(left.pop(result.id), again(result.id))
@@ -288,7 +356,7 @@ def _summary(report: Report) -> Iterator[Line]:
     shown += ["…"] * (len(reasons) > REASONS_MAX)
     why = f" ({'; '.join(shown)})" if shown else ""
     yield [
-        (f"{counted(len(report.cases), 'case')}: ", ""),
+        (f"{counted(sum(each.id != INTERRUPTION for each in report.cases), 'case')}: ", ""),
         *_counts(report.cases),
         (f"{why}   {report.seconds:.0f} s", ""),
     ]
@@ -296,11 +364,13 @@ def _summary(report: Report) -> Iterator[Line]:
 
 def _counts(results: Sequence[Result]) -> Line:
     """Return the counts by verdict, such as `16 passed, 1 failed`."""
-    verdicts = Counter(each.verdict for each in results)
+    verdicts = Counter(each.verdict for each in results if each.id != INTERRUPTION)
     parts: list[tuple[str, str]] = []
     for verdict, (word, tone) in _SHOWN.items():
         if count := verdicts[verdict]:
             parts += (", ", ""), (f"{count} {word.removesuffix('s') if count == 1 else word}", tone)
+    if any(each.id == INTERRUPTION for each in results):
+        parts += (", ", ""), ("interrupted", "bad")
     return parts[1:]
 
 

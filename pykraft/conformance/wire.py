@@ -13,6 +13,7 @@ import trio
 
 from pykraft.common.address import HostPort
 from pykraft.conformance.case import FailedError
+from pykraft.conformance.waits import waiting_for
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_response, encode_request
@@ -48,6 +49,12 @@ class Sent:
     def is_request(self) -> bool:
         """Whether frames in this direction are requests."""
         return self.to_target != self.target_is_client
+
+
+class EarlierFailedError(FailedError):
+    """A failure from before the case that it fails. `traffic` was recorded then."""
+
+    traffic: Sequence[Sent] = ()
 
 
 class Traffic:
@@ -153,7 +160,8 @@ class WireConnection:
         """
         name, field = api_name(key), f"{api_name(key)} v{version if sent_version is None else sent_version}"
         try:
-            frame = await self.frame(timeout_s)
+            with waiting_for(f"a response to {name}"):
+                frame = await self.frame(timeout_s)
         except FailedError as failure:
             cause = unanswered(key) if self.has_timed_out else f"the connection closes after {name}"
             raise FailedError(failure.expected, failure.got, field, cause=cause) from None

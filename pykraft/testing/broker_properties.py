@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
+from random import Random
 
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.common.address import HostPort
@@ -15,6 +16,7 @@ from pykraft.config.setting_text import setting_texts
 from pykraft.controller.known_keys import check_keys
 from pykraft.lab.ports import free_port
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.protocol.uuids import random_uuid
 from pykraft.server.services import Services
 
 HOST = "127.0.0.1"
@@ -83,8 +85,12 @@ def broker_properties(
             properties.pop(key, None)
         else:
             properties[key] = text
-    for directory in map(Path, KafkaConfig.of(properties).log_directories):
+    directories = KafkaConfig.of(properties).log_directories
+    # A broker before 3.7 refuses several directories whose meta.properties differ in any key.
+    has_ids = len(directories) == 1 or config.metadata_version.is_directory_assignment_supported
+    for directory in map(Path, directories):
         directory.mkdir(parents=True, exist_ok=True)
         if is_kraft and not (directory / "meta.properties").exists():
-            write_meta_properties(directory, MetaProperties(services.cluster_id, node_id))
+            directory_id = random_uuid(Random()) if has_ids else None
+            write_meta_properties(directory, MetaProperties(services.cluster_id, node_id, directory_id))
     return properties

@@ -569,7 +569,8 @@ class Handle(SetUpCalls):
     ) -> BrokerProperties:
         """Return the properties of a broker for this cluster; `str()` turns them into a server.properties.
 
-        The broker knows all controllers, and gets a free port and a formatted log directory, which `stop` removes.
+        The broker knows all controllers, and gets a free port and a formatted log directory, which `stop` removes. Its
+        meta.properties has a `directory.id`, unless there are several directories and metadata.version is below 3.7.
         `mode="zk"`, or `"zookeeper"`, is for a broker of the cluster that the controller migrates.
         `overrides` are Kafka's keys with `_` for `.`.
         """

@@ -34,7 +34,7 @@ class Changes(Watcher):
         self._count = count
         self._begun: list[tuple[str, int]] = []
 
-    def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
+    def begins(self, group: Group[Any], case: Case[Any]) -> None:
         self._begun.append((case.id, self._count()))
 
     def wrongly_blamed(self, results: Iterable[Result], api: object = None, *, lasts: bool = False) -> list[str]:

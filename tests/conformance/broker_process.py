@@ -41,7 +41,10 @@ def configured(properties: KafkaConfig) -> SimulatedBroker:
     settings = {key: properties[key] for key in properties if key.startswith(prefixes)}
     clients = broker.serve_clients(settings | dict(setting.split("=", 1) for setting in sys.argv[2:]))
     clients.metadata_fetcher.voters = voters
-    clients.lifecycle.more_directories = {random_uuid(Random(str(each))): each for each in others}
+    own, *more = (
+        read_meta_properties(each).directory_id or random_uuid(Random(str(each))) for each in (first, *others)
+    )
+    clients.lifecycle.directory, clients.lifecycle.more_directories = own, dict(zip(more, others, strict=True))
     return broker
 
 

@@ -32,6 +32,9 @@ class Nothing:
     async def case(self) -> AsyncIterator[Iterable[Sent]]:
         yield [Sent(0.1, 1, True, b"\0\0\0\1x"), Sent(0.2, 1, False, b"")]
 
+    async def prepare(self, cases) -> None:
+        pass
+
     def take_exit(self) -> None:
         pass
 

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext, suppress
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import trio
 
 from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.conformance.broker.directories import stored_directory_id
 from pykraft.conformance.broker.target import RESPONSE_TIMEOUT_S
 from pykraft.conformance.case import Mutant
 from pykraft.errors import root_causes
@@ -117,8 +120,7 @@ class SimulatedProcess:
             clients.channel.request_timeout_s = 3 * self._quiet_s
             clients.replicas.lag_time_max_s = 1.5 * self._quiet_s
             clients.forwarder.timeout_s = self._forwarding_timeout_s
-            more = values["data"].split(",")[1:]
-            clients.lifecycle.more_directories = {random_uuid(self.rules.rng): Path(each) for each in more}
+            use_directories(clients.lifecycle, values["data"], self.rules.rng)
         if isinstance(self._mutant, Defect):
             self._mutant.begin_incarnation(self._broker, values["voters"])
         self.ended, self._scope, self._gone = None, trio.CancelScope(), trio.Event()
@@ -146,6 +148,13 @@ class SimulatedProcess:
     async def kill(self) -> None:
         self._scope.cancel()
         await self._gone.wait()
+
+
+def use_directories(lifecycle: BrokerLifecycle, log_dirs: str, rng: Random) -> None:
+    """Give a broker these log directories, each with the id in its meta.properties if there is one."""
+    paths = {stored_directory_id(path) or random_uuid(rng): path for path in map(Path, log_dirs.split(","))}
+    lifecycle.directory = next(iter(paths))
+    lifecycle.more_directories = {id_: path for id_, path in paths.items() if id_ != lifecycle.directory}
 
 
 class _GivesUp:

@@ -15,6 +15,7 @@ from pykraft.common.formats import FormatVersionError
 from pykraft.common.user_files import UserFileError
 from pykraft.conformance import causes, controller, known
 from pykraft.conformance.abilities import abilities, heading_of
+from pykraft.conformance.case import MissingApiError
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Verdict, load, result
@@ -65,11 +66,37 @@ async def test_rewrite_known_updates_the_list_and_keeps_the_users_notes(tmp_path
     written = (
         "# pykraft known failures, format 1\n"
         "C-MUP-02  # BrokerHeartbeatResponse.errorCode: expected 0 NONE, got 41 NOT_CONTROLLER\n"
+        f"{(ran := '# pykraft ran: C-MUP-01 C-MUP-02')}\n"
     )
     assert path.read_text() == written
     path.write_text("C-MUP-01\nC-MUP-02  # my own words\nC-MUP-07\n")
     assert (await run_cases(tmp_path, known_failures=path, rewrite_known=True))[0] == 0
-    assert path.read_text() == f"{known.HEADER} 1\nC-MUP-02  # my own words\nC-MUP-07\n", "what did not run stays"
+    assert path.read_text() == f"{known.HEADER} 1\nC-MUP-02  # my own words\nC-MUP-07\n{ran}\n", (
+        "what did not run stays"
+    )
+
+
+class Lacking(Nothing):
+    def require_apis(self, case):
+        if case.id == "C-MUP-01":
+            raise MissingApiError("Metadata")
+
+
+@pytest.mark.parametrize(("when_written", "code"), [(Nothing, 1), (Lacking, 0), (None, 0)])
+async def test_a_case_that_ran_when_the_list_was_written_fails_if_it_now_lacks_an_api(tmp_path, when_written, code):
+    path, report = tmp_path / "known.txt", tmp_path / "report.json"
+
+    async def run(target, cases="C-MUP-0[12]", **output):
+        return await run_suite([GROUP], target(), Selection([cases]), Output(known_failures=path, **output), [])
+
+    path.write_text(f"{known.HEADER} 1\nC-MUP-02\n")
+    if when_written is not None:
+        assert await run(when_written, rewrite_known=True) == 0
+        assert await run(Nothing, "C-MUP-02", rewrite_known=True) == 0, "this keeps the other case"
+    assert await run(Lacking, report=report) == code
+    assert [cause.title for cause in load(report).causes] == ["Metadata is missing"]
+    assert await run(Lacking, rewrite_known=True) == 0
+    assert await run(Lacking) == 0
 
 
 async def test_the_bundled_known_failures_apply_only_if_the_target_is_apache_kafka(

@@ -2,6 +2,7 @@
 
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -88,7 +89,12 @@ def test_the_advice_for_a_missing_api_does_not_depend_on_the_wording_of_the_fail
     results = [result(CASES["C-ENV-01"], Verdict.SKIP, missing=["CreateTopics"])]
     [cause] = causes(results)
     assert cause.title == "no CreateTopics here"
-    assert "--bootstrap-server" in advice(cause, "pykraft conformance controller")
+    hints = {
+        kind: advice(cause, SimpleNamespace(command=f"pykraft conformance {kind}", target=SimpleNamespace(kind=kind)))
+        for kind in ("controller", "broker")
+    }
+    assert "--bootstrap-server" in hints["controller"]
+    assert hints["broker"] is None, "the broker suite has no such option"
     assert missing_apis(results) == ["CreateTopics"]
 
 

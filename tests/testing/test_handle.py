@@ -200,12 +200,20 @@ def test_generated_broker_properties_contain_the_quorum_voters_and_a_formatted_l
         assert (properties["num.partitions"], properties["auto.create.topics.enable"]) == ("3", "false")
         directory = Path(properties["log.dirs"])
         assert f"cluster.id={c.cluster_id}" in (directory / "meta.properties").read_text()
+        assert "directory.id=" in (directory / "meta.properties").read_text()
         assert c.broker_properties(3)["listeners"] != properties["listeners"]
         with pytest.raises(ConfigError, match="did you mean num_partitions"):
             c.broker_properties(2, num_partitoins=3)
         with pytest.raises(ConfigError, match="this controller migrates no cluster"):
             c.broker_properties(2, mode="zk")
     assert not directory.exists()
+
+
+@pytest.mark.parametrize(("release", "different"), [("3.6", 1), ("3.7", 2)])
+def test_the_directories_of_a_broker_have_ids_of_their_own_only_from_3_7_on(tmp_path, release, different):
+    with pykraft.testing.controller(release=release) as c:
+        c.broker_properties(2, log_dirs=f"{tmp_path}/a,{tmp_path}/b")
+    assert len({path.read_text() for path in tmp_path.glob("*/meta.properties")}) == different
 
 
 @pytest.mark.parametrize("key", ["unstable.api.versions.enable", "unstable.feature.versions.enable"])

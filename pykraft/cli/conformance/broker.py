@@ -14,14 +14,14 @@ from typing import TypeVar
 import trio
 
 from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
-from pykraft.cli.common import UsageError, in_trio, say
-from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, output, selection
+from pykraft.cli.common import UsageError, say
+from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, interruptible, selection
 from pykraft.common.wording import listed
 from pykraft.conformance import broker, zk_broker
 from pykraft.conformance.broker.process import NAMES, AttachedProcess, BrokerProcess, CommandProcess
 from pykraft.conformance.broker.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, Broker, Settings
 from pykraft.conformance.case import Group
-from pykraft.conformance.suite import run_suite
+from pykraft.conformance.suite import Output, run_suite
 from pykraft.conformance.zk_broker.target import ZkBroker
 
 B = TypeVar("B", bound=Broker)
@@ -55,19 +55,21 @@ def add_broker(parser: argparse.ArgumentParser) -> None:
     )
     option("--data", type=Path, metavar="DIR", help="directory for the broker's output and data (default: temporary)")
     add_run_options(parser, "B-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
-    parser.set_defaults(func=in_trio(_test_broker))
+    parser.set_defaults(func=interruptible("broker", _test_broker))
 
 
-async def _test_broker(options: argparse.Namespace) -> int:
+async def _test_broker(options: argparse.Namespace, results: Output) -> int:
     if is_zookeeper_mode(options.mode) != (options.zookeeper is not None):
         raise UsageError("--mode zk and --zookeeper HOST:PORT must be given together")
     if is_zookeeper_mode(options.mode):
-        return await _run(options, ZkBroker, zk_broker.groups(), given(options, "--mode", "--zookeeper"))
-    return await _run(options, Broker, broker.groups(), [])
+        return await _run(options, results, ZkBroker, zk_broker.groups(), given(options, "--mode", "--zookeeper"))
+    return await _run(options, results, Broker, broker.groups(), [])
 
 
-async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Group[B]], mode: list[str]) -> int:
-    selected, results = selection(options, groups), output(options)
+async def _run(
+    options: argparse.Namespace, results: Output, kind: type[B], groups: Sequence[Group[B]], mode: list[str]
+) -> int:
+    selected = selection(options, groups)
     # The controller and the peer brokers would warn of the faults that the cases inject, which reads like a finding.
     logging.getLogger("pykraft").setLevel(logging.ERROR)
     logging.getLogger("pykraft.conformance").setLevel(logging.WARNING)

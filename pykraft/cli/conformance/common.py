@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import argparse
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+import trio
+
 from pykraft.cli import argument_types
 from pykraft.cli.colour import Painter
-from pykraft.cli.common import UsageError, json_option
+from pykraft.cli.common import CANNOT_RUN, UsageError, in_trio, json_option
+from pykraft.cli.termination import ending_on_request
 from pykraft.conformance.case import Group, Option
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.runner import Selection, T
@@ -19,8 +24,8 @@ from pykraft.conformance.terminal import Line
 from pykraft.controller.releases import Release
 
 EXIT_CODES: Final = (
-    "Exit code: 0 without a failure, 1 with one, 2 when the tests could not run, or all, or all of one --case, were"
-    " skipped."
+    "Exit code: 0 without a failure, 1 with one, 2 when the tests could not run or were interrupted, or all, or all of"
+    " one --case, were skipped."
 )
 
 
@@ -121,6 +126,41 @@ def output(options: argparse.Namespace) -> Output:
         rewrite_known=options.rewrite_known,
         show=_paint,
     )
+
+
+@contextmanager
+def reporting(kind: str, results: Output, request_end: Callable[[], object]) -> Iterator[None]:
+    """Show the progress of the suite for a `kind` of target, and call `request_end` at Ctrl-C or SIGTERM.
+
+    A run that ends for that reason before it has a report of its own gets one that says so.
+    """
+    is_requested = False
+
+    def note_request() -> None:
+        nonlocal is_requested
+        is_requested = True
+        request_end()
+
+    with ending_on_request(note_request), results.status.kept_current():
+        try:
+            yield
+        finally:
+            if is_requested and not results.is_written:
+                results.write_unbegun(kind)
+
+
+def interruptible(
+    kind: str, test: Callable[[argparse.Namespace, Output], Awaitable[int]]
+) -> Callable[[argparse.Namespace], int]:
+    """Return a command that runs `test` in trio. Ctrl-C or SIGTERM cancels it, so that its cases clean up."""
+
+    async def run(options: argparse.Namespace) -> int:
+        results, scope = output(options), trio.CancelScope()
+        with reporting(kind, results, partial(trio.lowlevel.current_trio_token().run_sync_soon, scope.cancel)), scope:
+            return await test(options, results)
+        return CANNOT_RUN
+
+    return in_trio(run)
 
 
 def _paint(lines: Iterable[Line]) -> None:

@@ -11,8 +11,15 @@ import trio
 
 from pykraft.cli.cluster_common import addresses
 from pykraft.cli.common import client_security, command_config_option
-from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, output, seconds, selection
-from pykraft.cli.termination import terminated_as_interrupted
+from pykraft.cli.conformance.common import (
+    EXIT_CODES,
+    add_run_options,
+    changed,
+    given,
+    interruptible,
+    seconds,
+    selection,
+)
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.histories.cases import FAILOVER_CASE
 from pykraft.conformance.controller.target import (
@@ -23,8 +30,7 @@ from pykraft.conformance.controller.target import (
     Controller,
     Settings,
 )
-from pykraft.conformance.suite import run_suite
-from pykraft.conformance.terminal import Status
+from pykraft.conformance.suite import Output, run_suite
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 
 
@@ -85,16 +91,11 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         " --disruptive)",
     )
     add_run_options(parser, "C-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
-    parser.set_defaults(func=_run)
+    parser.set_defaults(func=interruptible("controller", _test_controller))
 
 
-def _run(options: argparse.Namespace) -> int:
-    with terminated_as_interrupted():  # The cases remove their brokers, topics and ACLs.
-        return trio.run(_test_controller, options)
-
-
-async def _test_controller(options: argparse.Namespace) -> int:
-    selected, results = selection(options, groups()), output(options)
+async def _test_controller(options: argparse.Namespace, results: Output) -> int:
+    selected = selection(options, groups())
     settings = Settings(
         options.bootstrap_controller,
         brokers=options.bootstrap_server or (),
@@ -111,7 +112,7 @@ async def _test_controller(options: argparse.Namespace) -> int:
         history_seed=HISTORY_SEED if options.seed is None else options.seed,
         # --case does not matter, because a failure of any case may need the failover to recur.
         histories_fail_over=replace(selected, run=()).allows(FAILOVER_CASE),
-        show_progress=Status(sys.stderr).show,
+        show_progress=results.status.show,
     )
     flags = (
         "--bootstrap-controller",

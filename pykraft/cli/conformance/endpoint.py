@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import argparse
 import logging
+from threading import Event
 from typing import Final
 
 from pykraft.cli.common import UsageError, client_security, command_config_option, host_port
-from pykraft.cli.conformance.common import add_report_options, given, output, seconds
-from pykraft.cli.termination import terminated_as_interrupted
+from pykraft.cli.conformance.common import add_report_options, given, output, reporting, seconds
 from pykraft.conformance.endpoint.apis import GROUPS
-from pykraft.conformance.endpoint.discovery import discover
+from pykraft.conformance.endpoint.discovery import Target, discover
 from pykraft.conformance.endpoint.suite import Plan, run_endpoint
 from pykraft.controller.releases import Release
 
@@ -100,11 +100,17 @@ def _test_endpoint(options: argparse.Namespace) -> int:
         options.skip,
         options.strict,
     )
-    results = output(options)
-    target = discover(options.bootstrap_server, options.timeout or TIMEOUT_S, client_security(options))
-    strict = ["--strict"] if options.strict else []
-    arguments = ["--bootstrap-server", str(target.address), *strict]
-    arguments += given(options, "--command-config", "--release", "--timeout", "--settle-time")
+    results, interrupted = output(options), Event()
+    target: Target | None = None
+
+    def request_end() -> None:
+        if target is None:  # Nothing has been created yet.
+            raise KeyboardInterrupt
+        interrupted.set()
+
     logging.getLogger("pykraft.broker").setLevel(logging.ERROR)  # Our brokers would warn of the invalid requests.
-    with terminated_as_interrupted():
-        return run_endpoint(target, plan, results, arguments)
+    with reporting("endpoint", results, request_end):
+        target = discover(options.bootstrap_server, options.timeout or TIMEOUT_S, client_security(options))
+        arguments = ["--bootstrap-server", str(target.address), *(["--strict"] if options.strict else [])]
+        arguments += given(options, "--command-config", "--release", "--timeout", "--settle-time")
+        return run_endpoint(target, plan, results, arguments, interrupted)

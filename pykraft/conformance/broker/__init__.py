@@ -4,7 +4,8 @@ A group's module is named after its subject, such as `registration`, `heartbeats
 under test has one of pykraft's controllers, which a case steers:
 
 1. `target` starts the broker through `process`, and holds it at the stage of its lifecycle that the case needs.
-   `needed_settings` has the settings that it gets, and `cluster` adds simulated peer brokers.
+   `needed_settings` has the settings that it gets, and `cluster` adds simulated peer brokers. Before the first case,
+   it takes the broker through the `start_steps`. `start_watch` tells when a start is stuck, which `starts` remembers.
 2. The case provokes the broker with fault rules. `feed` and `records` edit the metadata that the broker fetches, and
    `redirects` moves the quorum's leadership.
 3. The case checks the broker's `requests` to the controller, and what a `client` sees. `topic` creates topics and

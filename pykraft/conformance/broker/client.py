@@ -74,6 +74,10 @@ class BrokerClient:
             self.versions = NodeApiVersions.of(await request_api_versions(self._connection.send, 0))
         return self._connection
 
+    async def negotiate(self) -> None:
+        """Connect if necessary, and ask for the broker's API versions. Raises FailedError."""
+        await self._usable()
+
     def reconnect(self) -> None:
         """Send the next request on a new connection."""
         self._connection = None

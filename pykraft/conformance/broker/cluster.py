@@ -11,6 +11,7 @@ import trio
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.broker.clients import ClientService
 from pykraft.common.address import HostPort
+from pykraft.common.polling import async_poll
 from pykraft.conformance.wire import CLIENT_ID
 from pykraft.controller.releases import Release
 from pykraft.faults.requests import RequestFaults
@@ -18,15 +19,25 @@ from pykraft.faults.rule import Rules
 from pykraft.gate import Gate
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
+from pykraft.log.checkpoint import list_checkpoints
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.message import Message
+from pykraft.protocol.messages.alter_client_quotas_request import (
+    AlterClientQuotasRequestData,
+    EntityData,
+    EntryData,
+    OpData,
+)
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid
 from pykraft.server.proxy.relay import Route, run_proxy
 from pykraft.testing.async_handle import AsyncController
 from pykraft.transport import connect
 
 TIMEOUT_MS: Final = 10_000
+SNAPSHOT_EACH_BYTES: Final = 2_000
+"""The bytes of metadata between snapshots. It is small, so that cases that need a snapshot get one soon."""
 PEER_ID: Final = 102
 SECOND_PEER_ID: Final = 103
 PEER_HEARTBEAT_INTERVAL_S: Final = 0.1
@@ -68,6 +79,24 @@ class BrokerCluster:
         stops.
         """
         self._is_peer_fenced = False
+
+    def is_own(self, request: Request) -> bool:
+        """Return whether a request in the controller's journal is the suite's own, or concerns one of its peers."""
+        return request.is_readable and (request.client_id == CLIENT_ID or request.broker in self._peers)
+
+    async def force_snapshot(self) -> None:
+        """Make the controller write a snapshot, by setting and removing a quota whose name is large enough."""
+        entity = [EntityData("client-id", "s" * SNAPSHOT_EACH_BYTES)]
+        for remove in (False, True):
+            change = EntryData(entity, [OpData("request_percentage", 100.0, remove)])
+            await self.send(AlterClientQuotasRequestData([change]))
+        offset = await self._controller.read(lambda image: image.offset)
+
+        async def has_snapshot() -> bool:
+            return any(each.offset >= offset for each in list_checkpoints(directory))
+
+        directory = self._controller.data_directory / METADATA_DIRECTORY
+        await async_poll(has_snapshot, TIMEOUT_MS / 1000)
 
     async def _serve(self, peer: SimulatedBroker, *, task_status: trio.TaskStatus[None]) -> None:
         _, scope, ended = self._running[peer.broker_id] = peer, trio.CancelScope(), trio.Event()

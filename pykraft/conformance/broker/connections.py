@@ -207,7 +207,7 @@ async def older_controller(broker: Broker) -> None:
     at_start = broker.on("ApiVersions", change=offer(ApiKey.BROKER_REGISTRATION, -1), times=None)
     async with broker.if_possible():
         await broker.start()
-        await broker.next("Fetch", within_s=broker.settings.start_timeout_s)
+        await broker.next("Fetch", within_s=broker.starts.limit_s)
         await broker.next("BrokerRegistration", within_s=2 * broker.settings.quiet_s)
     await broker.kill()  # The broker has cached these versions.
     for negotiation in *rule.requests, *at_start.requests:
@@ -253,7 +253,7 @@ def _versions(key: ApiKey, lowest: int, highest: int) -> Any:
 async def later_controller(broker: Broker) -> None:
     broker.on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, FUTURE_VERSION, FUTURE_VERSION), times=None)
     await broker.start()
-    await broker.next("Fetch", within_s=broker.settings.start_timeout_s)
+    await broker.next("Fetch", within_s=broker.starts.limit_s)
     await trio.sleep(2 * broker.settings.quiet_s)
     sent = [each.version for each in broker.requests.sent("BrokerRegistration")]
     require(

@@ -102,7 +102,7 @@ async def not_unfenced(broker: Broker) -> None:
 
     await broker.registered_but_fenced()
     broker.on("BrokerHeartbeat", change=change, change_request=change_request, times=None)
-    await broker.next("BrokerHeartbeat", want_fence=False, within_s=broker.settings.start_timeout_s)
+    await broker.next("BrokerHeartbeat", want_fence=False, within_s=broker.starts.limit_s)
     responds = await _responds(broker)
     require(not responds, "client listener of the fenced broker", "no response to a client", "an ApiVersions response")
 

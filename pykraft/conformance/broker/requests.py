@@ -11,6 +11,7 @@ from pykraft.faults.requests import api_key, match_requests
 from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.journal.request import Request
 from pykraft.protocol.api import request_class
+from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.uuids import Uuid
 
 
@@ -25,15 +26,27 @@ class BrokerRequests:
         self._by_api: defaultdict[int, deque[Request]] = defaultdict(partial(deque, maxlen=REQUESTS_KEPT_MAX))
         """The recent requests of the broker's current incarnation, indexed by API key for fast searches."""
         self._last_number = 0
+        self._untaken = deque[Request](maxlen=REQUESTS_KEPT_MAX)
 
     def begin_incarnation(self) -> None:
         """Forget the requests recorded so far, so that searches find only those of the broker's new incarnation."""
         self._read_journal()
         self._by_api.clear()
+        self._untaken.clear()
+
+    def take_completed(self) -> list[Request]:
+        """Return the requests of any sender that have ended since the last call, or since the incarnation began."""
+        self._read_journal()
+        completed: list[Request] = []
+        for _ in range(len(self._untaken)):
+            request = self._untaken.popleft()
+            (self._untaken if request.duration_s is None else completed).append(request)
+        return completed
 
     def _read_journal(self) -> None:
         for request in self._journal.after(self._last_number):
             self._last_number = request.number
+            self._untaken.append(request)
             if request.is_readable:
                 self._by_api[request.header.request_api_key].append(request)
 
@@ -56,7 +69,7 @@ class BrokerRequests:
         for request in reversed(self._by_api[api_key(api)].copy()):
             if after is not None and request.number <= after.number:
                 return
-            if matches(request):
+            if _is_decodable(request) and matches(request):
                 yield request
 
     def filter(self, api: str) -> dict[str, Any]:
@@ -69,3 +82,10 @@ class BrokerRequests:
     def _is_of_this_case(self, request: Request) -> bool:
         # Until the broker has applied the deletion of the previous case's topic, it may request ISR changes for it.
         return any(topic.topic_id not in self.past_topics for topic in request.message.topics)
+
+
+def _is_decodable(request: Request) -> bool:
+    try:
+        return request.message is not None
+    except ProtocolError:
+        return False

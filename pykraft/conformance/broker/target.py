@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from enum import IntEnum
@@ -18,17 +18,22 @@ from pykraft.common.address import HostPort
 from pykraft.common.polling import async_poll
 from pykraft.conformance import report
 from pykraft.conformance.broker.client import BrokerClient
-from pykraft.conformance.broker.cluster import BrokerCluster
+from pykraft.conformance.broker.cluster import SNAPSHOT_EACH_BYTES, BrokerCluster
 from pykraft.conformance.broker.needed_settings import REGISTRATION_TIMEOUT, for_every_start
 from pykraft.conformance.broker.process import BrokerProcess
 from pykraft.conformance.broker.requests import BrokerRequests
+from pykraft.conformance.broker.start_steps import Step, needed_step
+from pykraft.conformance.broker.start_watch import PATIENCE, Diagnosis, StartWatch
+from pykraft.conformance.broker.starts import FailedStart, Starts
 from pykraft.conformance.broker.topic_defaults import needed_overrides
 from pykraft.conformance.broker.traffic import BrokerTraffic
 from pykraft.conformance.case import Case, FailedError, MissingApiError, SkippedError, omit, require, setting_up
 from pykraft.conformance.needs import unmet
+from pykraft.conformance.waits import waiting_for
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.journal.request import Request
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import Uuid
 from pykraft.testing.async_handle import AsyncController, AsyncRule, async_controller
@@ -41,8 +46,6 @@ RESPONSE_TIMEOUT_S: Final = 10.0
 QUIET_PERIOD_S: Final = 1.0
 START_TIMEOUT_S: Final = 300.0
 """The default timeout for the broker's start. A JVM can take two minutes on a busy machine."""
-SNAPSHOT_EACH_BYTES: Final = 2_000
-"""The bytes of metadata between snapshots. It is small, so that cases that need a snapshot get one soon."""
 IDLE_INTERVAL_MS: Final = 200
 """The controller's interval between NoOpRecords. Cases wait for the next one, which also completes a waiting Fetch."""
 RETRIES: Final = 6
@@ -126,6 +129,10 @@ class Broker:
         self._properties: Mapping[str, str] = {}
         """The properties file of the current incarnation."""
         self._directories = 0
+        self.starts = Starts(settings.start_timeout_s, settings.timeout_s)
+        self._standing: list[str] = []
+        """The descriptions of the fault rules that belong to the set-up of every case."""
+        self._watch = self._new_watch({})
         self._failed_starts = 0
         self._exit: str | None = None
         self._is_exit_known = False
@@ -158,23 +165,51 @@ class Broker:
     async def started(cls, settings: Settings) -> AsyncIterator[Self]:
         """Run a controller of the broker's release, and yield the `Broker`, not yet started.
 
-        Without `release`, first starts the broker once to detect its release. Raises FailedError if it does not
-        register then.
+        Without `release`, first starts the broker once to detect its release. Raises FailedError if it exits
+        then without a request.
         """
-        release = settings.release
+        release, failed = settings.release, None
         if release is None:
             # Every release supports the lowest metadata.version.
             latest = next(each for each in reversed(RELEASES) if cls.MODE == "kraft" or each.has_zookeeper)
             probing = latest if cls.MODE == "kraft" else RELEASES[0]  # A later release cannot migrate at that level.
             async with cls._with_controller(settings, probing, RELEASES[0]) as broker:
-                release = min(latest, await broker._find_release())  # noqa: SLF001 - same class
+                await broker._walk(Step.CONNECT)  # noqa: SLF001 - same class
+                failed = broker.starts.failed
+                release = latest if failed else min(latest, await broker._find_release())  # noqa: SLF001
         async with cls._with_controller(settings, release, release) as broker:
+            broker.starts.failed = failed
             yield broker
 
+    async def prepare(self, cases: Sequence[Case[Any]]) -> None:
+        """Take the broker through its start without a fault, as far as the cases need.
+
+        A step that fails is kept for `require_apis`. Raises FailedError if the broker exits without a request.
+        """
+        goal = max(map(needed_step, cases), default=Step.CONNECT)
+        if goal >= Step.SNAPSHOT:  # Otherwise it would depend on the broker's speed whether it meets one.
+            await self.cluster.force_snapshot()
+        await self._walk(goal)
+
+    async def _walk(self, goal: Step) -> None:
+        stages = {Step.CONNECT: self.registering, Step.REGISTER: self.registered_but_fenced}
+        try:
+            async with self.case():
+                await stages.get(goal, self.serving)()
+        except FailedError:
+            if self.starts.failed is None:
+                raise
+
     async def _find_release(self) -> Release:
-        """Return the release of the highest metadata.version that the broker supports. Raises FailedError."""
-        features = (await self.registering()).message.features
-        level = next((each.max_supported_version for each in features if each.name == FEATURE_NAME), 0)
+        """Return the release of the highest metadata.version that the broker supports. Raises FailedError.
+
+        If the broker lists none, it is the oldest release that has the version of the broker's registration.
+        """
+        request = await self.registering()
+        level = next((each.max_supported_version for each in request.message.features if each.name == FEATURE_NAME), 0)
+        if not level:
+            fitting = (each for each in RELEASES if each.apis[ApiKey.BROKER_REGISTRATION][1] >= request.version)
+            return next(fitting, RELEASES[-1])
         return Release.of_metadata_version(MetadataVersion(max(min(MetadataVersion), min(level, max(MetadataVersion)))))
 
     @classmethod
@@ -212,30 +247,104 @@ class Broker:
 
     async def registered_but_fenced(self) -> None:
         """Bring the broker to the STARTING stage: registered, but still fenced. Raises FailedError."""
+        self.starts.require(Step.REGISTER)
         if self.stage not in (BrokerStage.REGISTERING, BrokerStage.STARTING) or self.settings.process.ended:
             await self.restart()
         if self.stage is BrokerStage.REGISTERING:
             self._hold_with("BrokerHeartbeat", times=None, change=_not_caught_up, change_request=_want_fence)
-            await self.until(lambda: self.epoch, "an accepted BrokerRegistration")
+            await self._is_accepted(self.settings.timeout_s if Step.REGISTER in self.starts.reached else None)
             self.stage = BrokerStage.STARTING
 
     async def serving(self) -> None:
         """Bring the broker to SERVING: it is unfenced and accepts clients. Raises FailedError."""
+        self.starts.require(Step.CLIENTS)
         await self.running()
         self._hold_with(None)
         with self._counting_failed_starts(), setting_up("unfencing the broker"):
-            await self.until(self._is_unfenced, "a heartbeat that unfences the broker", self.settings.start_timeout_s)
+            await self._is_accepted()
+            await self._take_step(Step.UNFENCE, self._is_unfenced, "a heartbeat that unfences the broker")
         if self.stage is not BrokerStage.SERVING:
             with setting_up("connecting to the broker"):
-                await self.eventually(self.client.connect)
+                await self._accepts_clients()
             self.stage = BrokerStage.SERVING
         self._failed_starts = 0
 
+    async def _is_accepted(self, within_s: float | None = None) -> None:
+        await self._take_step(Step.REGISTER, lambda: self.epoch, "an accepted BrokerRegistration", within_s)
+
+    async def _accepts_clients(self) -> None:
+        if Step.CLIENTS in self.starts.reached:
+            await self.eventually(self.client.connect)
+            return
+
+        def diagnosis(failure: FailedError) -> Diagnosis:
+            return Diagnosis(Step.CLIENTS, failure.cause or str(failure).partition("\n")[0], self._last_registration())
+
+        with self._as_step(Step.CLIENTS, diagnosis), waiting_for("an ApiVersions response of the client listener"):
+            await self.eventually(self.client.negotiate, PATIENCE * self.settings.timeout_s)
+
+    def _last_registration(self) -> Request | None:
+        return next(self.requests.newest("BrokerRegistration"), None)
+
+    async def _take_step(
+        self, goal: Step, found: Callable[[], T | None], expected: str, within_s: float | None = None
+    ) -> T:
+        """Wait for a step of the start like `until`, unless the broker is stuck. Raises FailedError."""
+        stuck: Diagnosis | None = None
+
+        def found_or_stuck() -> T | None:
+            nonlocal stuck
+            if (result := found()) is None:
+                # A broker that has taken this step before is more likely to be slowed down by the case than wrong.
+                stuck = self._watched().stuck(self.settings.timeout_s, may_be_slow=goal in self.starts.reached)
+                if stuck is not None:
+                    raise FailedError(expected, stuck.observation, "broker")
+            return result
+
+        with self._as_step(goal, lambda _: stuck or self._watched().diagnosis(goal)):
+            return await self.until(found_or_stuck, expected, within_s or self.starts.limit_s)
+
+    @contextmanager
+    def _as_step(self, goal: Step, diagnose: Callable[[FailedError], Diagnosis]) -> Iterator[None]:
+        """Explain a failure of the block, which waits for a step of the start.
+
+        If the broker has never taken the step, and the case injects no fault, the failure blocks later cases too.
+        """
+        begun_s = trio.current_time()
+        try:
+            yield
+        except FailedError as failure:
+            diagnosis = diagnose(failure)
+            if self.settings.process.ended is not None:
+                if not (self.starts.reached or self._watched().has_requests):
+                    raise  # The command is wrong, and there is no broker to report on.
+                diagnosis = diagnosis._replace(observation=f"{diagnosis.observation}; the broker has exited")
+            if goal not in self.starts.reached and not self._rule_apis:
+                self.starts.failed = FailedStart(
+                    goal, str(failure.expected), str(failure.got), diagnosis, [*self._traffic]
+                )
+                self.starts.require(goal)
+            failure.circumstances = f"{diagnosis.cause}\n{diagnosis.evidence}"
+            raise
+        self.starts.note_step(goal, trio.current_time() - begun_s)
+
+    def _new_watch(self, features: Mapping[str, int]) -> StartWatch:
+        return StartWatch(self.id, features, self.controller.broker_session_timeout_ms / 1000, self._standing)
+
+    def _watched(self) -> StartWatch:
+        """Return the watch of the current incarnation, with all of its requests so far."""
+        for request in self.requests.take_completed():
+            if not self.cluster.is_own(request):
+                self._watch.add(request)
+        return self._watch
+
     async def restart(self, **properties: object) -> Request:
         """Kill and start the broker, and return its first BrokerRegistration. Raises FailedError."""
+        self.starts.require(Step.CONNECT)
         with self._counting_failed_starts(), setting_up("starting the broker"):
             await self.start(**properties)
-            registration = await self.next("BrokerRegistration", within_s=self.settings.start_timeout_s)
+            await self._take_step(Step.CONNECT, self._last_registration, "BrokerRegistration")
+            registration = await self.next("BrokerRegistration")
         self.incarnations.append(registration)
         return registration
 
@@ -259,6 +368,7 @@ class Broker:
         await self.kill()
         self._is_exit_known = False
         self.requests.begin_incarnation()
+        self._watch = self._new_watch(await self.controller.read(lambda image: dict(image.features)))
         self.client.reconnect()
         self._hold_with("BrokerRegistration", times=None, hold=True, close=True)
         overrides: dict[str, Any] = {**for_every_start(is_kraft=self.MODE == "kraft"), **properties}
@@ -384,7 +494,7 @@ class Broker:
                     await self.cluster.delete_topics(self.topic_ids)
         except Exception as error:
             if isinstance(error, FailedError) and self._may_have_given_up():
-                error.circumstances = error.circumstances or self._advice(REGISTRATION_TIMEOUT.key)
+                self._advise(error, REGISTRATION_TIMEOUT.key)
             await self.kill()
             raise
         finally:
@@ -417,20 +527,26 @@ class Broker:
         try:
             yield
         except FailedError as failure:
-            failure.circumstances = failure.circumstances or self._advice(key)
+            self._advise(failure, key)
             raise
+
+    def _advise(self, failure: FailedError, key: str) -> None:
+        if key not in (failure.circumstances or ""):
+            failure.circumstances = "\n".join(filter(None, (failure.circumstances, self._advice(key))))
 
     def _advice(self, key: str) -> str:
         return f"check that the broker runs with {key}={self._properties[key]}, on which this case depends"
 
     def require_apis(self, case: Case[Any]) -> None:
-        """Raises MissingApiError when the client listener is known to lack an API of the case."""
+        """Raise FailedError if a step of the start that the case needs has failed, and MissingApiError if the client
+        listener is known to lack an API of the case.
+        """
+        self.starts.require(needed_step(case))
         if self._versions is not None and (missing := unmet(case.apis, self._versions)):
             raise MissingApiError(*missing)
 
     async def facts(self) -> report.Target:
         """Describe the broker for the report. It counts as Kafka if its ApiVersions requests say so."""
-        await self.registering()
         is_kafka = self._version_of_kafka() is not None
         return report.Target(
             "broker",
@@ -552,9 +668,13 @@ class Broker:
                 raise FailedError(expected, ended, "broker")
             return result
 
-        result = await async_poll(probe, within_s, until=lambda each: each is not None, interval_s=POLL_INTERVAL_S)
+        with waiting_for(expected):
+            result = await async_poll(probe, within_s, until=lambda each: each is not None, interval_s=POLL_INTERVAL_S)
         if result is None:
-            raise FailedError(expected, f"none within {within_s:g} s", "broker")
+            self.starts.note_timeout(within_s)
+            failure = FailedError(expected, f"none within {within_s:g} s", "broker")
+            failure.circumstances = self._watched().last_rejection()
+            raise failure
         return result
 
     async def eventually(self, check: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
@@ -573,6 +693,7 @@ class Broker:
             probe, within_s, until=lambda each: not isinstance(each, FailedError), interval_s=POLL_INTERVAL_S
         )
         if isinstance(result, FailedError):
+            self.starts.note_timeout(within_s)
             raise result
         return result
 
@@ -580,7 +701,7 @@ class Broker:
         """Wait until the broker's process exits by itself. Raises FailedError."""
         self._is_exit_known = True
         with suppress(FailedError):
-            await self.until(lambda: None, "", within_s)
+            await self.until(lambda: None, "the exit of the broker", within_s)
         require(self.settings.process.ended is not None, "broker process", "an exit", f"none within {within_s:g} s")
 
 

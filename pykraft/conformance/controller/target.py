@@ -35,6 +35,7 @@ from pykraft.conformance.controller.metadata_log import LOG, MetadataLog
 from pykraft.conformance.controller.renewals import Renewals
 from pykraft.conformance.controller.silence import Silence
 from pykraft.conformance.needs import Need
+from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected, unanswered
 from pykraft.controller.describe_cluster import EndpointType
 from pykraft.controller.releases import RELEASES, Release
@@ -201,7 +202,8 @@ class Controller:
         """Find the leader among the addresses, and the broker if there is one. Raises NodeRequestError."""
         discovery = Discovery(settings.addresses, max(settings.timeout_s, CONNECT_TIMEOUT_S), settings.security)
         await discovery.require_controllers()
-        address, quorum = await discovery.leader()
+        with waiting_for("a quorum leader"):
+            address, quorum = await discovery.leader()
         broker = await discovery.broker(settings.brokers) if settings.brokers else None
         versions = await async_poll(partial(discovery.api_versions, address), settings.timeout_s, until=_has_loaded)
         controller = cls(settings, discovery, address, quorum, versions, broker)
@@ -273,6 +275,9 @@ class Controller:
     def serves_log(self) -> bool:
         """Whether the controller advertises a Fetch version that can read the metadata log, and responds to Fetch."""
         return LOG.version(self.versions) is not None and self.offers(LOG.key)
+
+    async def prepare(self, cases: Sequence[Case[Any]]) -> None:
+        """Do nothing, because the controller is running already."""
 
     def take_exit(self) -> None:
         """Return None, because the suite cannot observe whether a controller's process has exited.

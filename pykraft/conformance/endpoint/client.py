@@ -29,6 +29,7 @@ from pykraft.conformance.endpoint.messages import (
 )
 from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, WAITS, Outcome, is_response, response_of
 from pykraft.conformance.endpoint.own_values import ClusterMetadata
+from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.wire import CLIENT_ID, Sent
 from pykraft.errors import PykraftError
 from pykraft.journal.request import error_names
@@ -188,7 +189,9 @@ class Client:
     def wait(self, subject: str, is_done: Callable[[], object]) -> bool:
         """Wait until a condition holds or the timeout ends, and return whether it holds."""
         endpoint = self.endpoint
-        if not (holds := poll(is_done, lambda: SHORT_WAIT_S if subject in endpoint.timed_out else endpoint.timeout_s)):
+        with waiting_for(f"the expected result of {subject}"):
+            holds = poll(is_done, lambda: SHORT_WAIT_S if subject in endpoint.timed_out else endpoint.timeout_s)
+        if not holds:
             endpoint.timed_out.add(subject)
         return holds
 

@@ -18,9 +18,10 @@ from pykraft.common.blocking import run_blocking
 from pykraft.conformance.endpoint.allow_list import AllowList, is_listing
 from pykraft.conformance.endpoint.messages import ApiMessage, message
 from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, SILENT, Kind, Outcome, Unanswered, is_response
+from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.wire import CLIENT_ID, CONNECT_TIMEOUT_S, framed
 from pykraft.errors import PykraftError
-from pykraft.protocol.api import ApiKey, request_class, response_class, response_header_version
+from pykraft.protocol.api import ApiKey, api_name, request_class, response_class, response_header_version
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_response, encode_request, encode_response
 from pykraft.protocol.messages.request_header import RequestHeaderData
@@ -139,7 +140,9 @@ class Connection:
 
     def receive(self, timeout_s: float | None = None) -> Outcome:
         """Return the response to the oldest request in flight, or another outcome."""
-        if (response := self.poll(timeout_s or self._timeout_s)) is None:
+        with waiting_for(f"a response to {api_name(self._in_flight[0].request.API_KEY)} from {self._address}"):
+            response = self.poll(timeout_s or self._timeout_s)
+        if response is None:
             self.close()
             return NO_RESPONSE
         return response

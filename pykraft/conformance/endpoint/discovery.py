@@ -71,7 +71,7 @@ class Target:
     settings: dict[str, str] = field(default_factory=dict)
     switched_off: dict[ApiKey, str] = field(default_factory=dict)
     denied: set[str] = field(default_factory=set)
-    """The groups of cases, such as E-TXN, whose requests the target's ACLs deny."""
+    """The groups of cases, such as E-TXN, whose requests the target's ACLs deny, or that have no coordinator."""
     replication_factor: int = -1
     """The replication factor of the run's topics; -1 means the cluster's default."""
 

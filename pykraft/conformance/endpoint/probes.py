@@ -6,11 +6,12 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
+from pykraft.common import real_time
 from pykraft.conformance.endpoint.apis import APIS
-from pykraft.conformance.endpoint.client import Client
+from pykraft.conformance.endpoint.client import TRANSIENT, Client
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.generator.episodes import DEFAULT_REPLICAS_SINCE, PARTITIONS
-from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, ApiStruct, FieldValues, message_in
+from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, ApiMessage, ApiStruct, FieldValues, message_in
 from pykraft.conformance.endpoint.outcomes import is_response
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey, api_name
@@ -77,6 +78,7 @@ def create_topic(client: Client, replication_factor: int, name: str = "", partit
 def probe_coordinators(client: Client, target: Target, groups: Collection[str]) -> None:
     """Record in `target` the group and transaction APIs that it advertises, but that its configs or ACLs block.
 
+    A coordinator that never becomes available blocks them too, since each of their requests would wait for it.
     `groups` has the groups of cases to probe, such as E-TXN.
     """
     name = f"{client.allowed.prefix}probe"
@@ -85,22 +87,41 @@ def probe_coordinators(client: Client, target: Target, groups: Collection[str]) 
         ({"E-CON"}, K.CONSUMER_GROUP_HEARTBEAT, {"group_id": name, "member_id": "m", "member_epoch": 1}),
         ({"E-TXN"}, K.INIT_PRODUCER_ID, {"transactional_id": name, "transaction_timeout_ms": 60_000}),
     ]
+    unavailable: dict[bool, str | None] = {}
     for concerned, key, fields in probes:
         is_of_transactions = key is K.INIT_PRODUCER_ID
         if concerned.isdisjoint(groups) or (is_of_transactions and K.END_TXN not in client.versions):
             continue
-        for _ in range(_COORDINATOR_ATTEMPTS):
-            client.endpoint.timed_out.discard(api_name(K.FIND_COORDINATOR))
-            coordinator = client.query(
-                K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(is_of_transactions)
-            )
+        keys = {each for each in client.versions if each in APIS and APIS[each].group in concerned} - {
+            K.INIT_PRODUCER_ID
+        }
+        if not unavailable.get(is_of_transactions):
+            attempts = 1 if any(unavailable.values()) else _COORDINATOR_ATTEMPTS
+            coordinator, unavailable[is_of_transactions] = _find_coordinator(client, name, is_of_transactions, attempts)
+        if problem := unavailable[is_of_transactions]:
+            target.switched_off |= dict.fromkeys(keys, f"FindCoordinator keeps getting {problem}")
+            target.denied |= {APIS[api_key].group for api_key in keys}
+            continue
         errors = error_names(client.query(key, **fields) if key in client.versions else coordinator)
         # Kafka 3 lists the APIs of KIP-848 but responds with UNSUPPORTED_VERSION, which is no denial.
         for code in (code for code in (ErrorCode.UNSUPPORTED_VERSION, *_DENIALS) if code.name in errors):
-            keys = {api_key for api_key in client.versions if api_key in APIS and APIS[api_key].group in concerned} - {
-                K.INIT_PRODUCER_ID
-            }
             probed_key = key if key in client.versions else K.FIND_COORDINATOR
             target.switched_off |= dict.fromkeys(keys, f"{api_name(probed_key)} gets {code.name}")
             if code in _DENIALS:
                 target.denied |= {APIS[api_key].group for api_key in keys}
+
+
+def _find_coordinator(
+    client: Client, name: str, is_of_transactions: bool, attempts: int
+) -> tuple[ApiMessage | None, str | None]:
+    """Return the last response to FindCoordinator and, if the coordinator stays unavailable, how that shows."""
+    response, problem = None, None
+    for _ in range(attempts if K.FIND_COORDINATOR in client.versions else 0):
+        client.endpoint.timed_out.discard(api_name(K.FIND_COORDINATOR))
+        begun_s = real_time.monotonic()
+        response = client.query(K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(is_of_transactions))
+        if response is None and real_time.monotonic() - begun_s >= client.endpoint.timeout_s:
+            problem = "no response"
+        elif not (problem := ", ".join(TRANSIENT.intersection(error_names(response))) or None):
+            break
+    return response, problem

@@ -49,11 +49,16 @@ class Results:
         self._tally, self._target, self._clusters, self._is_strict = tally, clusters.target, clusters, is_strict
         self._fixed: dict[FixedCase, Result] = {}
 
-    def cases(self) -> list[Result]:
-        """Return the results of all cases, with the most urgent failures first."""
+    @property
+    def compared_ids(self) -> set[str]:
+        """The id of each compared API's own case, which a report has only if the API has no fault."""
+        return {_id_of(key) for key, versions in self._tally.compared.items() if versions}
+
+    def cases(self, *, is_interrupted: bool) -> list[Result]:
+        """Return the results of all cases, with the most urgent failures first. An API passes only in a whole run."""
         found = [self._cause(id_) for id_ in sorted(self._tally.causes)]
         faulty = {key for each in found if each.verdict in _FAULTY for key in self._apis(each.id)}
-        found += [self._api(key) for key in APIS if key not in faulty]
+        found += [self._api(key) for key in APIS if key not in faulty and not is_interrupted]
         found += self._fixed.values()
         return sorted(found, key=lambda case: (*self._urgency(case), list(GROUPS).index(case.group)))
 
@@ -107,7 +112,8 @@ class Results:
             result.stops = _by_ability(stopped if failure.level is Level.MUST else ())
             result = with_wire(result, tried.traffic, PASSED_BYTES_MAX)
         elif tried.problem is not None:
-            result = self._result(case.id, Level.MUST, title, Verdict.SKIP, reason=str(tried.problem))
+            missing = [api_name(key) for key in (*case.needs, *case.set_up) if key not in self._target.listed]
+            result = self._result(case.id, Level.MUST, title, Verdict.SKIP, reason=str(tried.problem), missing=missing)
         else:
             result = self._result(case.id, Level.MUST, title, Verdict.PASS)
         self._fixed[case] = result

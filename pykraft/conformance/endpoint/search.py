@@ -103,17 +103,22 @@ class Search:
     """Searches for differences between the responses of the cluster under test and pykraft's reference cluster.
 
     `themes` are the kinds of request sequences to generate. `wanted` decides whether to investigate a difference, given
-    its id and the ids of its more general forms.
+    its id and the ids of its more general forms. `found` gets the id and the title of each new difference that matters.
     """
 
     def __init__(
-        self, clusters: Clusters, themes: Sequence[Theme], wanted: Callable[..., bool], settle_s: float
+        self,
+        clusters: Clusters,
+        themes: Sequence[Theme],
+        wanted: Callable[..., bool],
+        settle_s: float,
+        found: Callable[[str, str], None],
     ) -> None:
         self.tally = Tally()
         self.offered: dict[ApiKey, Sequence[int]] = {}
         """The versions that both the target and the reference serve."""
         self._clusters, self._themes, self._wanted = clusters, themes, wanted
-        self._settle_s = settle_s
+        self._settle_s, self._found = settle_s, found
         self._known: set[str] = set()
         self._accepted: set[tuple[int, str]] = set()
         self._avoided: set[Unusual] = set()
@@ -216,6 +221,8 @@ class Search:
             self._avoided.add(evidence.unusual)
             tally.occurrences[symptom.id] = tally.occurrences.pop(first_id)
         if self._wanted(symptom.id, *symptom.wider_ids):
+            if evidence.level is not Level.KAFKA and symptom.id not in tally.causes:
+                self._found(symptom.id, symptom.title_for(sorted({key for key, _ in tally.occurrences[symptom.id]})))
             tally.causes[symptom.id] = evidence
             tally.seeds[symptom.id] = seed
         elif evidence.level is not Level.KAFKA:

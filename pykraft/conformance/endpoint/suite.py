@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import shlex
-import sys
 from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, redirect_stdout
+from contextlib import ExitStack
 from dataclasses import dataclass
 from itertools import count
+from threading import Event
+from typing import Final
 
 from pykraft.common import real_time
 from pykraft.conformance import report
@@ -23,7 +24,7 @@ from pykraft.conformance.endpoint.generator.themes import THEMES, Theme
 from pykraft.conformance.endpoint.results import Results
 from pykraft.conformance.endpoint.search import ROUNDS, WORKERS, Search
 from pykraft.conformance.endpoint.terminal import report_lines
-from pykraft.conformance.endpoint.trial import SkippedError, Tried, try_case
+from pykraft.conformance.endpoint.trial import FailedError, SkippedError, Tried, try_case
 from pykraft.conformance.endpoint.workers import Workers
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Result
@@ -33,6 +34,8 @@ from pykraft.conformance.terminal import Status
 from pykraft.controller.releases import Release
 from pykraft.journal.text import utc
 from pykraft.protocol.api import api_name
+
+INTERRUPTED: Final = "The run was interrupted, so it may have missed differences."
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,10 +87,11 @@ def _require_ids(ids: Collection[str]) -> None:
             raise SelectionError(f"{each} is not the id of a cause; the groups are {', '.join(GROUPS)}")
 
 
-def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence[str]) -> int:
+def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence[str], interrupted: Event) -> int:
     """Compare an endpoint with pykraft's reference cluster, print the results, and return the exit code.
 
-    `arguments` are the command-line arguments to repeat in the printed rerun commands. Raises PykraftError, OSError.
+    `arguments` are the command-line arguments to repeat in the printed rerun commands. The run ends early
+    once `interrupted` is set. Raises PykraftError, OSError.
     """
     output.check_files()
     known = KnownFailures()
@@ -95,16 +99,15 @@ def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence
         known = KnownFailures.of_file(output.known_failures, rewrite=output.rewrite_known)
         _require_ids(known.listed)
     with ExitStack() as stack:
-        run = _Run(Clusters(target, plan.release, stack), plan, arguments)
+        run = _Run(Clusters(target, plan.release, stack), plan, arguments, output.status, interrupted)
         run.search()
     run_report = run.report(known)
-    with redirect_stdout(sys.stderr if output.json else sys.stdout):
-        output.show(report_lines(run_report, verbose=output.verbose))
+    output.publish(run_report, report_lines(run_report, verbose=output.verbose))
     if run.is_interrupted:
         return SUITE_ERROR
-    output.write(run_report)
     if output.rewrite_known and output.known_failures is not None and run.outage is None:
         known.listed = {id_: note for id_, note in known.listed.items() if not run.has_looked_for(id_)}
+        known.ran |= run.results.compared_ids
         known.write(output.known_failures, run_report.cases)
     code, missed = exit_code(run_report), plan.groups - run.compared_groups
     has_compared_requests = bool(plan.groups - missed - {CONNECTION_GROUP})
@@ -119,12 +122,15 @@ def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence
 
 
 class _Run:
-    def __init__(self, clusters: Clusters, plan: Plan, arguments: Sequence[str]) -> None:
+    def __init__(
+        self, clusters: Clusters, plan: Plan, arguments: Sequence[str], status: Status, interrupted: Event
+    ) -> None:
         self.is_interrupted = False
         self.outage: UnreachableError | None = None
-        self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, Status(sys.stderr)
-        self._search = Search(clusters, plan.themes, plan.includes, plan.settle_s)
-        self._results = Results(self._search.tally, clusters, is_strict=plan.is_strict)
+        self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, status
+        self._interrupted = interrupted
+        self._search = Search(clusters, plan.themes, plan.includes, plan.settle_s, self._announce)
+        self.results = Results(self._search.tally, clusters, is_strict=plan.is_strict)
         self._tried: set[str] = set()
         self._has_settings = bool(clusters.target.settings)
         self._began_ms, self._begun_s = real_time.time_ms(), real_time.monotonic()
@@ -135,7 +141,7 @@ class _Run:
         Requests are sent only from worker threads, so Ctrl-C cannot abort a request or a clean-up halfway.
         """
         with ThreadPoolExecutor(WORKERS, "pykraft endpoint") as pool:
-            workers = Workers(pool, self._status.show)
+            workers = Workers(pool, self._show)
             try:
                 list(workers.map(self._search.prepare, [self._plan.skipped], "trying out topics and coordinators"))
                 self._run_rounds(workers)
@@ -143,11 +149,19 @@ class _Run:
                 self.outage = error
             except KeyboardInterrupt:
                 self.is_interrupted = True
-                self._status.clear()
-                sys.stderr.write(f"Interrupted: removing the topics and groups of {self._clusters.prefix}*\n")
+                self._status.say(f"Interrupted: removing the topics and groups of {self._clusters.prefix}*")
             finally:
                 self._clusters.target.endpoint.stop.set()
                 self._status.clear()
+
+    def _show(self, status: str) -> None:
+        """Show the progress, or raise KeyboardInterrupt if that was requested. No finding is half noted here."""
+        if self._interrupted.is_set():
+            raise KeyboardInterrupt
+        self._status.show(status)
+
+    def _announce(self, id_: str, title: str) -> None:
+        self._status.say(f"{id_} found: {title}")
 
     def _run_rounds(self, workers: Workers) -> None:
         plan = self._plan
@@ -172,7 +186,9 @@ class _Run:
         selected = [case for case in CASES if self._plan.includes(case.id)]
         outcomes = workers.map(run, selected, "fixed case {number} of {count}")
         for case, tried in zip(selected, outcomes, strict=True):
-            self._results.add_fixed(case, tried)
+            self.results.add_fixed(case, tried)
+            if isinstance(tried.problem, FailedError):
+                self._announce(case.id, f"{case.subject} fails")
             if not isinstance(tried.problem, SkippedError):
                 self._tried.add(case.id)
 
@@ -206,14 +222,21 @@ class _Run:
 
     def report(self, known: KnownFailures) -> report.Report:
         plan, target, tally = self._plan, self._clusters.target, self._search.tally
-        cases = [case for case in self._results.cases() if case.id in tally.causes or plan.includes(case.id)]
+        found = self.results.cases(is_interrupted=self.is_interrupted)
+        cases = [case for case in found if case.id in tally.causes or plan.includes(case.id)]
         for case in (case for case in cases if case.rows):
             case.rerun = self._command("--seed", str(tally.seeds.get(case.id, plan.seed)), "--case", case.id)
             known.apply(case, tally.causes[case.id].symptom.wider_ids if case.id in tally.causes else ())
             if case.verdict is report.Verdict.KNOWN and case.title.startswith(case.reason or ""):
                 case.reason = case.title  # Keep a user's note, but replace a general title with the specific one.
+        for case in (case for case in cases if case.missing):
+            known.apply(case)
+            if case.verdict is report.Verdict.FAIL:
+                case.title = f"{case.missing[0]} is no longer offered"
         if self.outage is not None:
-            cases.insert(0, self._results.outage(self.outage))
+            cases.insert(0, self.results.outage(self.outage))
+        if self.is_interrupted:
+            cases.append(report.interruption(INTERRUPTED))
         arguments = [
             "--seed",
             str(plan.seed),
@@ -246,18 +269,18 @@ class _Run:
             options=options,
             seconds=round(real_time.monotonic() - self._begun_s, 3),
             summary=report.summary(cases),
-            groups=GROUPS,
+            groups={**GROUPS, **report.RUN_GROUP} if self.is_interrupted else GROUPS,
             cases=cases,
-            abilities=list(self._results.abilities(cases)),
+            abilities=[] if self.is_interrupted else list(self.results.abilities(cases)),
             causes=causes(cases),
-            coverage=list(self._results.coverage()),
+            coverage=list(self.results.coverage()),
             notes=list(self._notes(known, cases)),
         )
 
     def _notes(self, known: KnownFailures, cases: Sequence[Result]) -> Iterator[str]:
         tally, clusters = self._search.tally, self._clusters
         if self.is_interrupted:
-            yield "The run was interrupted, so it may have missed differences."
+            yield INTERRUPTED
         if not self._has_settings:
             yield "DescribeConfigs gave none of the target's broker settings, so the reference has Kafka's defaults."
         if left_out := tally.generated - sum(each.total() for each in tally.compared.values()):

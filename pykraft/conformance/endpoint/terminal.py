@@ -41,6 +41,8 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
     counts = [counted(len(found), _SECTIONS[verdict][2]) for verdict, found in causes.items() if found]
     nothing = "no cause found, see the notes" if report.notes else "no difference"
     outcome = ", ".join(counts) or nothing, "bad" if causes[Verdict.FAIL] else "good"
+    if report.summary[Verdict.ERROR]:
+        outcome = ", ".join([*counts, "interrupted"]), "bad"
     target = f"endpoint at {report.target.address}, {brokers}"
     yield [(f"{target}, compared with pykraft's model of Kafka {report.target.version}: ", "title"), outcome]
     if to_fix := [*causes[Verdict.FAIL], *causes[Verdict.WARN]]:

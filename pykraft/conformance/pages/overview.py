@@ -90,7 +90,7 @@ def _findings(column: int, name: str, report: Report) -> Element:
 
 def _cause(column: int, cause: Cause, report: Report) -> Element:
     count = len(cause.cases)
-    hint = advice(cause, report.command)
+    hint = advice(cause, report)
     title = e("div", *breakable(shortened(cause.title, OUTCOME_MAX)), hint and f": {hint}")
     summary = e("summary", e("b", counted(count, "case")), title)
     return e("li", e("details", summary, e("p", *(link(each, column) for each in cause.cases))))

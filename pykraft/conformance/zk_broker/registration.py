@@ -14,6 +14,7 @@ from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.registration import metadata_version_ranges, registrations
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, expect, on, require
+from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.zk_broker.commands import Role, leader_and_isr, live_broker, stop_replica, update_metadata
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.image.metadata_version import FEATURE_NAME
@@ -34,7 +35,8 @@ GROUP: Final = Group[ZkBroker]("Z-REG", "registration before the migration")
 async def create_topic(broker: ZkBroker) -> Topic:
     """Wait until the unregistered broker accepts clients, and create a topic through it. Raises FailedError."""
     await broker.registering()
-    await broker.eventually(broker.client.connect, broker.settings.start_timeout_s)
+    with waiting_for("a connection to the listener of the broker's registration"):
+        await broker.eventually(broker.client.connect, broker.starts.limit_s)
     return await broker.eventually(partial(Topic.create_as_client, broker, Topic.new_name(), 2))
 
 

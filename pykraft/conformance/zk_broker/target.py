@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, ClassVar, Final, Literal, Self
 
 from msgspec import structs
 
+from pykraft.conformance.broker.start_steps import Step, needed_step
+from pykraft.conformance.broker.start_watch import PATIENCE, Diagnosis
 from pykraft.conformance.broker.target import Broker, Settings
-from pykraft.conformance.case import expect, setting_up
+from pykraft.conformance.case import Case, expect, require, setting_up
+from pykraft.conformance.waits import waiting_for
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.faults.requests import standing_rule
@@ -80,12 +83,19 @@ class ZkBroker(Broker):
             request.message.controller_epoch = max(request.message.controller_epoch, self._raised_epoch)
 
         rules = self.controller.sync.rules
-        standing_rule(rules, ApiKey.BROKER_REGISTRATION, broker_id=self.id, change_request=with_level)
-        for api in COMMANDS:
-            standing_rule(rules, api, change_request=with_raised_epoch)
+        standing = [standing_rule(rules, api, change_request=with_raised_epoch) for api in COMMANDS]
+        standing.append(standing_rule(rules, ApiKey.BROKER_REGISTRATION, broker_id=self.id, change_request=with_level))
+        self._standing += [rule.description for rule in standing]
         self._takeover = self.controller.on_zookeeper(
             "set", paths.CONTROLLER_EPOCH, hold=True, times=None, optional=True
         )
+
+    async def prepare(self, cases: Sequence[Case[Any]]) -> None:
+        """Take the broker through its start, as far as every case allows.
+
+        The takeover cannot be undone, so if a case has to precede it, the next case takes the remaining steps.
+        """
+        await self._walk(min(map(needed_step, cases), default=Step.CONNECT))
 
     async def start(self, **properties: object) -> None:
         """Start a new broker process with `configured_level` as its inter.broker.protocol.version."""
@@ -115,11 +125,25 @@ class ZkBroker(Broker):
 
     async def serving(self) -> None:
         """Migrate the broker, and wait until it has its metadata from pykraft's controller. Raises FailedError."""
+        self.starts.require(Step.MIGRATE)
         self._takeover.remove()
         await self.registered()
-        for api in ("UpdateMetadata", "LeaderAndIsr"):
-            with setting_up("migrating the broker"):
-                await self.next(api, within_s=self.settings.start_timeout_s)
+        if Step.ZNODE not in self.starts.reached:
+            await self._has_znode()
+        apis = "UpdateMetadata", "LeaderAndIsr"
+        with setting_up("migrating the broker"):
+            await self._take_step(Step.MIGRATE, lambda: all(map(self.requests.sent, apis)) or None, " and ".join(apis))
+            for api in apis:
+                await self.next(api)
+
+    async def _has_znode(self) -> None:
+        path = f"{paths.BROKER_IDS}/{self.id}"
+
+        async def check() -> None:
+            require(await get_data(self.zookeeper, path) is not None, "ZooKeeper", path, "no such znode")
+
+        with self._as_step(Step.ZNODE, lambda _: Diagnosis(Step.ZNODE, f"{path} does not exist")), waiting_for(path):
+            await self.eventually(check, PATIENCE * self.settings.timeout_s)
 
     async def store_topic_overrides(self, name: str) -> None:
         """Write the config znode of a topic that only a case's own requests announce, if it needs any config."""

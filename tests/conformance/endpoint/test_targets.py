@@ -125,3 +125,12 @@ def test_a_wrong_offset_in_a_list_offsets_v0_response_fails_the_run(tmp_path):
         target.on("ListOffsets", version=0, change=shift, times=None)
         code, report = run(tmp_path, target.bootstrap_servers, *QUICK, *RECORDS)
     assert (code, {"ListOffsets" in cause.title for cause in report.causes}) == (1, {True})
+
+
+@pytest.mark.parametrize("fault", [{"error": "COORDINATOR_NOT_AVAILABLE"}, {"hold": True}], ids=str)
+def test_the_groups_of_an_unavailable_coordinator_are_not_compared_and_do_not_pass(tmp_path, fault):
+    with cluster(1) as target:
+        target.on("FindCoordinator", times=None, **fault)
+        code, report = run(tmp_path, target.bootstrap_servers, *SHORT, "--case", "E-GRP", "--timeout", "3")
+    reasons = {each.api: each.reason for each in report.coverage}
+    assert (code, reasons["JoinGroup"]) == (2, f"FindCoordinator keeps getting {fault.get('error', 'no response')}")
