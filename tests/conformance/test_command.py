@@ -96,7 +96,7 @@ def test_replaying_a_session_expiry_case_reproduces_the_recorded_responses(tmp_p
         command_line = "controller", "--bootstrap-controller", controller.address, "--report", path
         assert conformance(*command_line, "--case", "C-TIM-01") == 0
         (case,) = json.loads(Path(path).read_text())["cases"]
-    assert conformance("replay", path, "--case", "C-TIM-01") == (2 if case.get("wire_is_cut") else 0)
+        assert conformance("replay", path, "--case", "C-TIM-01") == (2 if case.get("wire_is_cut") else 0)
 
 
 def test_replaying_a_truncated_recording_removes_the_topics_and_brokers_that_it_created(
