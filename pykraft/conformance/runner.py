@@ -271,7 +271,9 @@ async def _run_groups(
                 continue
             with waiting_for(f'the end of "{case.title}"'):
                 found = await _run_with_retries(case, target, watcher, attempts, strict=selection.strict)
-            if found.step == START and any((each.step, each.verdict) == (START, Verdict.FAIL) for each in results):
+            if found.step == START and any(
+                (each.cause, each.verdict) == (found.cause, Verdict.FAIL) for each in results
+            ):
                 found = result(case, Verdict.SKIP, reason=BLOCKED, step=START, cause=found.cause)
             results.append(found)
             if found.reason == NO_CONNECTION:

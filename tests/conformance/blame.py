@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from pykraft.conformance.case import Case, Group, Mutant
-from pykraft.conformance.report import Result, Verdict, differences
+from pykraft.conformance.report import START, Result, Verdict, differences
 from pykraft.conformance.runner import Watcher
 
 FAILED = (Verdict.FAIL, Verdict.ERROR)
@@ -49,6 +49,7 @@ class Changes(Watcher):
         def is_touched(result: Result) -> bool:
             spans = counts[result.id], counts[OBSERVED_IN.get(result.id, result.id)]
             quotes = any(each.t < 0 and each.api == api for each in result.wire)
+            quotes |= result.step == START  # A failed start may be that of an earlier case.
             return any(end > (0 if lasts or quotes else begin) for begin, end in spans)
 
         return [
