@@ -9,6 +9,7 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.conformance.endpoint.messages import message
 from pykraft.conformance.endpoint.search import Search
+from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.runner import UNREACHABLE
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import response_class
@@ -85,7 +86,7 @@ def test_the_suite_exits_2_if_acls_block_a_selected_group_of_cases(tmp_path, cap
         side.exchange(message(K.CREATE_ACLS, creations=[acl | {"operation": 2, "permission_type": 2}]), 3)
         arguments = "--case", "E-TOP", "--case", "E-GRP", "--known-failures", known, "--rewrite-known"
         code, _ = run(tmp_path, target.bootstrap_servers, *SHORT, *arguments)
-    assert (code, known.read_text().splitlines()[1:]) == (2, ["E-GRP-12345"])
+    assert (code, list(KnownFailures.of_file(known).listed)) == (2, ["E-GRP-12345"])
     assert "nothing of E-GRP" in capsys.readouterr().err
 
 
