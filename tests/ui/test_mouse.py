@@ -182,12 +182,15 @@ def test_back_restores_the_slider_and_the_search(small, open_page):
 
 def test_back_restores_the_choice_of_a_client(journal, open_page):
     page = loaded(open_page(journal), "Request 780 of 780")
-    follow(page, "Errors")
     choose(page.get_by_label("All nodes"), "audit")
     expect(page).to_have_url(re.compile("who=audit"))
+    follow(page, "Errors")
+    expect(page).to_have_url(re.compile("only=errors"))
+    choose(page.get_by_label("All nodes"), "billing")
+    expect(page).to_have_url(re.compile("who=billing"))
     page.go_back()
-    expect(page.locator(".lines")).to_contain_text("billing")
-    expect(page.get_by_label("All nodes")).to_have_value("")
+    expect(page.locator(".lines")).to_contain_text("audit")
+    expect(page.get_by_label("All nodes")).to_have_value("audit")
 
 
 def test_a_comparison_can_begin_in_a_partitions_history(serve, open_page):
