@@ -27,6 +27,7 @@ from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBrok
 from pykraft.protocol.uuids import Uuid
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
+from pykraft.testing.handle import read_in_thread
 from pykraft.testing.migration.simulated_leaders import CHECK_INTERVAL_S, SimulatedLeader, replicas_in_image
 from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
 from pykraft.testing.migration.zookeeper_controller import Work, ZooKeeperController
@@ -104,7 +105,7 @@ class ByRequests:
             running = [each for each, broker in brokers.items() if broker.running]
             with suppress(ControllerError):
                 if (controller := self._leader()) is not None:
-                    return controller.read(partial(_count_behind, node_id, running))
+                    return read_in_thread(controller, partial(_count_behind, node_id, running))
             return 0
 
         before, left = None, behind() if wait else 0
@@ -143,11 +144,11 @@ class FromImage:
             for leader_id, broker in brokers.items()
             if leader_id != node_id and broker.running
         }
-        requests = controller.read(partial(isr_expansions, broker_id=node_id, versions=versions))
+        requests = read_in_thread(controller, partial(isr_expansions, broker_id=node_id, versions=versions))
         # The controller commits requests that arrive together as one change, of which it tells every broker once.
         with ThreadPoolExecutor(len(requests) or 1) as pool:
             list(pool.map(lambda leader_id: brokers[leader_id].ask(requests[leader_id]), requests))
-        if not controller.read(partial(_count_behind, node_id, None)):
+        if not read_in_thread(controller, partial(_count_behind, node_id, None)):
             self._catching_up.discard(node_id)
 
     def following_check(self) -> None:
