@@ -457,4 +457,5 @@ def test_the_requests_for_one_resource_cost_the_same_among_ten_times_as_many_acl
 
         return steps_of(work)
 
+    cost(1)  # The first requests of a process also compile the codecs.
     assert cost(500) < 1.5 * cost(50)

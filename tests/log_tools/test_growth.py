@@ -1,4 +1,4 @@
-"""Tests that the work of the log commands grows no faster than their job. They count calls, and time nothing."""
+"""Tests that the work of the log commands grows no faster than their job. They count steps, and time nothing."""
 
 from functools import partial
 from itertools import takewhile
@@ -31,8 +31,8 @@ def configured_topic(name, key, value="2"):
 def test_min_insync_replicas_costs_a_diagnosis_no_more_than_another_config(tmp_path):
     def cost(key):
         log = Log(tmp_path / key)
-        log.add(*(each for n in range(1_000) for each in configured_topic(f"t{n}", key)))
-        log.add(*(config(ResourceType.TOPIC, f"t{n}", key, "1") for n in range(1_000)))
+        log.add(*(each for n in range(500) for each in configured_topic(f"t{n}", key)))
+        log.add(*(config(ResourceType.TOPIC, f"t{n}", key, "1") for n in range(500)))
         return steps_of(open_log(log.path).diagnose)
 
     assert cost(MIN_ISR) < 1.5 * cost("max.compaction.lag.ms")

@@ -6,18 +6,19 @@ from collections import Counter
 
 
 def steps_of(work):
-    """Return the number of calls and generator steps that `work` makes in this thread."""
-    count = 0
+    """Return the number of calls, lines and turns of loops that `work` runs in this thread."""
+    count, earlier = 0, sys.gettrace()
 
     def note(frame, event, argument):
         nonlocal count
-        count += event in ("call", "c_call")
+        count += 1
+        return note
 
-    sys.setprofile(note)
+    sys.settrace(note)
     try:
         work()
     finally:
-        sys.setprofile(None)
+        sys.settrace(earlier)
     return count
 
 
