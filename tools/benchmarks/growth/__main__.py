@@ -68,8 +68,9 @@ def name_of(row: Row, shape: str) -> str:
     return f"{row.name} [{', '.join(filter(None, (row.stage.__name__.replace('_', ' '), shape)))}]"
 
 
-def _serve(connection: Connection, stage: Stage, log: Path, scale: int) -> None:
+def _serve(connection: Connection, parents_end: Connection, stage: Stage, log: Path, scale: int) -> None:
     """Set up a stage, and respond to each row number with the cost of one run, or with its error."""
+    parents_end.close()  # So this process notices if its parent is killed.
     logging.getLogger("pykraft").addHandler(logging.NullHandler())
     with work_folder() as folder, ExitStack() as stack:
         stage(target := Target(log, scale, folder, stack))
@@ -86,7 +87,7 @@ def _serve(connection: Connection, stage: Stage, log: Path, scale: int) -> None:
 def _staged(stage: Stage, log: Path, scale: int) -> Iterator[Callable[[int], Cost]]:
     """Run a stage in its own process, and yield a function that runs a row there. That function raises LabError."""
     ours, theirs = Pipe()
-    process = get_context("fork").Process(target=_serve, args=(theirs, stage, log, scale))
+    process = get_context("fork").Process(target=_serve, args=(theirs, ours, stage, log, scale))
     process.start()
     theirs.close()
 

@@ -136,9 +136,13 @@ def _advance_all(target: Target) -> None:
         replay.advance()
 
 
+def _create_topic(target: Target) -> str:
+    target.ask(CreateTopicsRequestData([CreatableTopic(name := target.new_name(), 1, 3)]), 7)
+    return name
+
+
 def _topic_life(target: Target) -> None:
-    name = target.new_name()
-    target.ask(CreateTopicsRequestData([CreatableTopic(name, 1, 3)]), 7)
+    name = _create_topic(target)
     target.ask(CreatePartitionsRequestData([CreatePartitionsTopic(name, 2, None)], 60_000), 2)
     target.ask(DeleteTopicsRequestData([DeleteTopicState(name)], timeout_ms=60_000), 6)
 
@@ -400,10 +404,17 @@ ROWS: Final = (
         "ZooKeeper: children", on.migration, OWN, LINEAR, lambda t: t.ready["zookeeper"].get_children("/brokers/topics")
     ),
     Row("ZooKeeper: create", on.migration, OWN, FIXED, lambda t: t.ready["zookeeper"].create(f"/{t.new_name()}")),
+    admin(on.migration, OWN, FIXED, _METADATA, 12, "of one topic"),
+    admin(on.migration, OWN, LINEAR, MetadataRequestData(None, False), 12, "of all"),
+    admin(on.migration, OWN, FIXED, _CONFIGS, 4),
+    Row("CreateTopics", on.migration, OWN, FIXED, _create_topic),
     Row("zk dump", on.migration, OWN, LINEAR, _at_zookeeper("zk dump")),
     Row("migration preflight", on.migration, OWN, LINEAR, _at_zookeeper("migration preflight")),
     Row("zk diff", on.dual_write, OWN, LINEAR, _at_zookeeper(f"zk diff {_QUORUM}")),
     Row("migration status", on.dual_write, OWN, LINEAR, _at_zookeeper(f"migration status {_QUORUM}")),
+    admin(on.dual_write, OWN, FIXED, _METADATA, 12, "of one topic"),
+    Row("IncrementalAlterConfigs", on.dual_write, OWN, FIXED, _alter_config),
+    Row("CreateTopics", on.dual_write, OWN, FIXED, _create_topic),
     Row("zk_diff()", on.dual_write, OWN, LINEAR, lambda t: t.handle.zk_diff()),
     Row(
         "alter_configs()",

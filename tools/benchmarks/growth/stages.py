@@ -205,6 +205,7 @@ def migration(target: Target) -> None:
     """Start a simulated migration with many topics, and connect to its ZooKeeper."""
     topics = {f"topic-{number}": 3 for number in range(100 * target.scale)}
     target.handle = target.stack.enter_context(testing.kafka_migration(simulated=True, brokers=3, topics=topics))
+    target.ready["listener"] = target.handle.bootstrap_servers.partition(",")[0]
     client = target.ready["zookeeper"] = zookeeper_client(target.handle.zookeeper.address)
     client.start(timeout=TIMEOUT_S)
     target.stack.callback(client.close)
