@@ -69,7 +69,7 @@ def pictures() -> tuple[Picture, ...]:
     return (
         Picture("ui-cluster.png", log, "?at=86", "Change 23 of 33"),
         Picture("ui-requests.png", journal, "?at=44&only=rare", "CreatePartitions v3"),
-        Picture("ui-migration.png", migration_page, "?tab=migration", "86400000", 1000),
+        Picture("ui-migration.png", migration_page, "?tab=migration", "86400000", 1200),
     )
 
 
