@@ -6,6 +6,7 @@ replay has reached.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from pykraft.broker import registry
 from pykraft.broker.context import BrokerServices, ClientContext
+from pykraft.broker.metadata.metadata_cache import controller_id
 from pykraft.broker.state import known_release
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.authorizer import Authorizer
@@ -47,7 +49,6 @@ _BY_THE_CONTROLLER: Final = (ApiKey.API_VERSIONS, ApiKey.LIST_PARTITION_REASSIGN
 class _Identity(NamedTuple):
     broker_id: int
     cluster_id: str
-    draw_controller: None = None
 
 
 class _ReadOnlyServices(NamedTuple):
@@ -57,6 +58,10 @@ class _ReadOnlyServices(NamedTuple):
     config: ControllerConfig
     authorizer: Authorizer
     broker: _Identity
+
+    def controller_id(self, alive: Collection[int], *, may_draw: bool) -> int:
+        """Return the id of the broker to which clients are to send their admin requests."""
+        return controller_id(alive, self.broker.broker_id)
 
 
 def services_for_clients(controller: Services, endpoint: Endpoint) -> Services:
