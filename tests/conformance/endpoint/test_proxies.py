@@ -15,6 +15,7 @@ from pykraft.conformance.endpoint.discovery import discover
 from pykraft.conformance.endpoint.findings import Symptom
 from pykraft.conformance.endpoint.generator.defaults import CLIENTS
 from pykraft.conformance.endpoint.messages import message, values
+from pykraft.conformance.known import KnownFailures
 from pykraft.lab.configs import properties_text
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import response_class
@@ -285,7 +286,7 @@ def test_rewriting_known_failures_keeps_an_entry_if_a_broader_or_narrower_case_i
     monkeypatch.setattr(search, "ROUNDS", (0,))
     (known := tmp_path / "known.txt").write_text(f"{listed.id}\nE-REC-00000\n")
     run_with(fault, *SHORT, "--case", "E-REC", "--skip", skipped.id, "--known-failures", known, "--rewrite-known")
-    assert known.read_text().splitlines()[1:] == [listed.id]
+    assert list(KnownFailures.of_file(known).listed) == [listed.id]
 
 
 def test_the_suite_exits_2_if_its_connection_cases_pass_but_no_response_can_be_compared(run_with, capsys):
