@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 import trio
@@ -45,15 +46,16 @@ async def registrations(broker: Broker) -> list[BrokerRegistrationRequestData]:
     return [sent.message for sent in broker.requests.sent("BrokerRegistration")]
 
 
-async def _across_a_restart(broker: Broker) -> list[BrokerRegistrationRequestData]:
-    """Return BrokerRegistration requests from the broker's current and earlier incarnations.
+async def _across_a_restart(broker: Broker, check: Callable[[BrokerRegistrationRequestData], None]) -> None:
+    """Check the BrokerRegistration requests of the broker's current and earlier incarnations.
 
     Restarts the broker if it is in its first incarnation, unless the user controls its process (--attach).
     """
-    await broker.registering()
+    check((await broker.registering()).message)  # A mistake that shows at once should not cost a restart.
     if len(broker.incarnations) == 1 and broker.settings.process.sees_end:
         await broker.restart()
-    return [*await registrations(broker), *(first.message for first in broker.incarnations)]
+    for registration in [*await registrations(broker), *(first.message for first in broker.incarnations)]:
+        check(registration)
 
 
 def _expect_new_incarnation_ids(broker: Broker) -> None:
@@ -73,7 +75,8 @@ def _expect_new_incarnation_ids(broker: Broker) -> None:
 )
 async def request(broker: Broker) -> None:
     level = await broker.controller.read(lambda image: image.metadata_version)
-    for registration in await _across_a_restart(broker):
+
+    def check(registration: BrokerRegistrationRequestData) -> None:
         expect(registration, broker_id=broker.id, cluster_id=broker.controller.cluster_id)
         chosen = registration.incarnation_id
         require(bytes(8) not in chosen, "BrokerRegistrationRequest.incarnationId", "a random id", uuid_to_text(chosen))
@@ -85,6 +88,8 @@ async def request(broker: Broker) -> None:
             f"a range of {FEATURE_NAME} that includes {int(level)}",
             ranges,
         )
+
+    await _across_a_restart(broker, check)
     _expect_new_incarnation_ids(broker)
 
 
@@ -99,10 +104,12 @@ async def request(broker: Broker) -> None:
     symptom="got [CONTROLLER]",
 )
 async def listeners(broker: Broker) -> None:
-    for registration in await _across_a_restart(broker):
+    def check(registration: BrokerRegistrationRequestData) -> None:
         names = [listener.name.upper() for listener in registration.listeners]
         is_right = names and "CONTROLLER" not in names
         require(is_right, "BrokerRegistrationRequest.listeners", "listeners, but not CONTROLLER", names)
+
+    await _across_a_restart(broker, check)
 
 
 @GROUP.case(
