@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, get_args, get_type_hints
 
+from pykraft.lab.errors import LabError
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener
 from pykraft.protocol.messages.create_topics_request import (
@@ -51,7 +52,10 @@ def quorum(folder: Path) -> Verdict:
         target = Target(folder, 1, folder, stack)
         addresses = (f"--{each}={ANY_PORT}" for each in ("listen", "control", "ui"))
         target.start("controller", "--controllers=3", "--data", folder / "data", LONG_SESSIONS, *addresses)
-        _fill(target)
+        try:
+            _fill(target)
+        except LabError as error:
+            return f"nothing was read, because the topics could not be created: {error}", False
         paths = json.loads(target.http("GET /openapi.json"))["paths"]
         routes = [path for path, methods in paths.items() if "get" in methods and "{" not in path]
         routes += [f"/topics?name={TOPIC}", "/topics?name=later&wait_s=0.1", "/topics?configs={}&wait_s=0.1"]
