@@ -22,8 +22,8 @@ from pykraft.zookeeper.ops import get_data_many
 from pykraft.zookeeper.port import Check, Create, DataResult, Delete, ZooKeeperPort
 
 INTERVAL_S: Final = 1.0
-ZOOKEEPER_SHARE: Final = 0.1
-"""The largest share of time spent on reading ZooKeeper, which takes seconds for a large cluster."""
+ZNODES_PER_S: Final = 1_000
+"""The average rate at which ZooKeeper is read. After the status of a large cluster, a long pause follows."""
 COMPARED_MAX: Final = 100
 """The most differences whose znodes are shown next to the values from the metadata log."""
 
@@ -90,7 +90,7 @@ class StatusWatch:
 
         read = status_reader(log, port, Acceptances(), report)
         while (now := self._wanted()) is not None and now.source == state.source:
-            zookeeper.busy_s = 0.0
+            zookeeper.reads = 0
             try:
                 facts = await read(report)
                 found = stages(facts, ": the active controller has no connection to ZooKeeper")
@@ -101,7 +101,7 @@ class StatusWatch:
                 self.status = Status(state.source, real_time.time_ms(), problem=str(error))
             self.progress = ""
             on_more()
-            await trio.sleep(INTERVAL_S if self.status.problem else max(INTERVAL_S, zookeeper.busy_s / ZOOKEEPER_SHARE))
+            await trio.sleep(INTERVAL_S if self.status.problem else max(INTERVAL_S, zookeeper.reads / ZNODES_PER_S))
 
 
 _DUAL_WRITE: Final = ZkMigrationState.MIGRATION

@@ -68,11 +68,11 @@ async def _respond(request: Message, version: int, node: Node) -> bytes:
 
 
 class RelayedZooKeeper:
-    """The active controller's ZooKeeper session. `busy_s` is the time that its reads have taken."""
+    """The active controller's ZooKeeper session. `reads` counts the znodes that were read."""
 
     def __init__(self, ask: QueryRunner) -> None:
         self._ask = ask
-        self.busy_s = 0.0
+        self.reads = 0
         self.port = cast("ZooKeeperPort", self)
         """This object, typed as a ZooKeeperPort. It supports only reads."""
 
@@ -83,12 +83,12 @@ class RelayedZooKeeper:
         return await self._read("read_acls", paths)
 
     async def _read(self, method: str, items: Sequence[object]) -> list[Any]:
-        begun_s, results = trio.current_time(), []
+        results: list[Any] = []
+        self.reads += len(items)
         for first in range(0, len(items), READS_MAX):
             results += await _relayed(
                 self._ask, partial(_read, method, items[first : first + READS_MAX]), ZooKeeperError
             )
-        self.busy_s += trio.current_time() - begun_s
         return results
 
 
