@@ -192,6 +192,15 @@ def forgets_the_snapshot(self, named):
     self.offset = self.last_epoch = 0
 
 
+def in_one_piece(self, named, position):
+    return replace(SmallBroker.fetch_snapshot(self, named, position), max_bytes=10**6)
+
+
+def with_zero_topic_id(self):
+    request = SmallBroker.fetch(self)
+    return replace(request, topics=[replace(request.topics[0], topic_id=bytes(16))])
+
+
 def stays_at_the_snapshot(self):
     if self.offset:
         self.ask(self.fetch())
@@ -224,11 +233,14 @@ MISTAKES = {
     "other-broker-id": sending("registration", broker_id=1),
     "registers-once": instead(register=gives_up),
     "no-fetch": instead(follow_log=lambda _: None),
+    "zero-topic-id": instead(fetch=with_zero_topic_id),
+    "no-last-fetched-epoch": fetching(last_fetched_epoch=-1),
     "leader-epoch-0": fetching(current_leader_epoch=0),
     "last-fetched-epoch-0": fetching(last_fetched_epoch=0),
     "same-fetch-offset": instead(follow_log=stays_at_the_snapshot),
     "no-fetch-snapshot": instead(load_snapshot=lambda _self, _named: None),
     "forgets-the-snapshot": instead(load_snapshot=forgets_the_snapshot),
+    "forgets-a-whole-snapshot": instead(load_snapshot=forgets_the_snapshot, fetch_snapshot=in_one_piece),
     "snapshot-position-0": instead(fetch_snapshot=lambda self, named, _: SmallBroker.fetch_snapshot(self, named, 0)),
     "no-broker-epoch": sending("heartbeat", broker_epoch=-1),
     "no-metadata-offset": sending("heartbeat", current_metadata_offset=0),

@@ -34,11 +34,14 @@ REFUSED = {
     "other-cluster-id": (Step.REGISTER, "INCONSISTENT_CLUSTER_ID; ClusterId"),
     "other-broker-id": (Step.REGISTER, "has BrokerId 1,"),
     "no-fetch": (Step.FETCH, "sends no Fetch"),
+    "zero-topic-id": (Step.FETCH, "INVALID_REQUEST; Topics must have only partition 0 of TopicId"),
+    "no-last-fetched-epoch": (Step.FETCH, "INVALID_REQUEST; LastFetchedEpoch must not be negative"),
     "leader-epoch-0": (Step.FETCH, "FENCED_LEADER_EPOCH; CurrentLeaderEpoch"),
     "last-fetched-epoch-0": (Step.SNAPSHOT, "LastFetchedEpoch must then be"),
     "same-fetch-offset": (Step.FETCH, "repeats its FetchOffset"),
     "no-fetch-snapshot": (Step.SNAPSHOT, "sends no FetchSnapshot"),
     "forgets-the-snapshot": (Step.SNAPSHOT, "FetchOffset must then be"),
+    "forgets-a-whole-snapshot": (Step.SNAPSHOT, "FetchOffset must then be"),
     "snapshot-position-0": (Step.SNAPSHOT, "repeats its Position"),
     "no-broker-epoch": (Step.CATCH_UP, "STALE_BROKER_EPOCH"),
     "no-metadata-offset": (Step.CATCH_UP, "CurrentMetadataOffset stays at 0"),
@@ -83,10 +86,20 @@ def test_a_repeated_refusal_is_the_first_cause_and_blocks_the_other_cases_at_onc
         code, report = await suite_run(directory, planted(directory, mistake), cases, start_timeout_s=NEVER_S)
         first, *others = report.cases
         assert_first_cause(report, *REFUSED[mistake])
+        may_be_slow = mistake in ("no-fetch", "no-metadata-offset", "no-listener", "mute-listener")
+        assert ("raise --timeout" in first.reason) == may_be_slow, mistake
         assert (code, first.verdict, bool(first.wire)) == (1, Verdict.FAIL, True), mistake
         assert {(case.verdict, case.reason, case.seconds) for case in others} == {(Verdict.SKIP, BLOCKED, 0)}
 
     at_once((partial(check, mistake) for mistake in REFUSED), 4)
+
+
+async def test_a_broker_that_catches_up_only_by_one_snapshot_after_the_other_fails_its_start(tmp_path):
+    """Within this timeout the controller writes a snapshot that includes the broker's registration."""
+    mistake = "last-fetched-epoch-0"
+    _, report = await suite_run(tmp_path, planted(tmp_path, mistake), ["B-HB-05"], timeout_s=15.0)
+    assert [case.verdict for case in report.cases] == [Verdict.FAIL]
+    assert_first_cause(report, *REFUSED[mistake])
 
 
 def test_a_silent_broker_costs_the_long_limit_once(tmp_path, monkeypatch):

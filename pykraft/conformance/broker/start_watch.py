@@ -14,10 +14,12 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from pykraft.conformance.broker.start_steps import WORDING, Step
+from pykraft.controller.registration import SECURITY_PROTOCOLS
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.journal.request import Request, outcome
 from pykraft.journal.text import as_json
 from pykraft.protocol.errors import ProtocolError
+from pykraft.raft.responses import fetches_metadata_partition
 from pykraft.ui.elements import shortened
 
 REPEATS_MIN: Final = 3
@@ -43,7 +45,6 @@ _REMEDIES: Final = {
     "STALE_BROKER_EPOCH": "BrokerId and BrokerEpoch must be those of the accepted registration",
     "FENCED_LEADER_EPOCH": "CurrentLeaderEpoch must be the epoch in the CurrentLeader of the response",
     "UNKNOWN_LEADER_EPOCH": "CurrentLeaderEpoch must be the epoch in the CurrentLeader of the response",
-    "UNKNOWN_TOPIC_ID": "TopicId must be AAAAAAAAAAAAAAAAAAAAAQ",
     "UNKNOWN_TOPIC_OR_PARTITION": "the request must name partition 0 of __cluster_metadata",
     "SNAPSHOT_NOT_FOUND": "SnapshotId must be the one in the latest Fetch response",
     "POSITION_OUT_OF_RANGE": "Position must be the number of bytes received, and below the snapshot's Size",
@@ -56,6 +57,8 @@ class Diagnosis(NamedTuple):
     step: Step
     observation: str
     request: Request | None = None
+    may_be_slow: bool = False
+    """Whether the broker could also be correct, and need more time than it has got."""
 
     @property
     def cause(self) -> str:
@@ -64,9 +67,10 @@ class Diagnosis(NamedTuple):
     @property
     def evidence(self) -> str:
         """Lines that quote the request and its response, and say what Kafka's broker does at this step."""
-        return "\n".join(
-            [*(_quoted(self.request) if self.request else ()), f"Kafka's broker {WORDING[self.step].kafka}"]
-        )
+        lines = [*(_quoted(self.request) if self.request else ()), f"Kafka's broker {WORDING[self.step].kafka}"]
+        if self.may_be_slow:
+            lines.append(f"If the broker is only slow, raise --timeout: it has {PATIENCE} times as long for this step.")
+        return "\n".join(lines)
 
 
 class _Refusal(NamedTuple):
@@ -105,6 +109,12 @@ class StartWatch:
     def has_requests(self) -> bool:
         return bool(self._last)
 
+    @property
+    def repeats_snapshots(self) -> bool:
+        """Whether one Fetch after the other gets a SnapshotId, so that the broker reads no records of the log."""
+        fetches = self._series.get("Fetch", {})
+        return sum(series.count for refusal, series in fetches.items() if refusal.step is Step.SNAPSHOT) > 1
+
     def add(self, request: Request) -> None:
         """Take note of a request that has a response, or will never get one."""
         api = request.api if request.is_readable else _UNREADABLE
@@ -132,7 +142,8 @@ class StartWatch:
             seconds = timeout_s * (PATIENCE if refusal.may_be_slow else 1) + refusal.extra_s
             has_lasted = series.count >= REPEATS_MIN and series.last.time_ms - series.first.time_ms >= seconds * 1000
             if has_lasted and not (may_be_slow and refusal.may_be_slow):
-                return self.diagnosis(since_ms=(series.first.time_ms + series.last.time_ms) // 2)
+                diagnosis = self.diagnosis(since_ms=(series.first.time_ms + series.last.time_ms) // 2)
+                return diagnosis._replace(may_be_slow=refusal.may_be_slow)
         return None
 
     def diagnosis(self, goal: Step = Step.UNFENCE, since_ms: int = 0) -> Diagnosis:
@@ -236,6 +247,7 @@ class StartWatch:
         self._done.add(Step.FETCH)
         if partitions[0].snapshot_id.epoch >= 0:
             self._done.discard(Step.SNAPSHOT)
+            self._positions.pop("FetchSnapshot", None)  # The broker rightly begins again at position 0.
             if "FetchSnapshot" not in self._last:
                 return _Refusal(Step.SNAPSHOT, "Fetch gets a SnapshotId, and the broker sends no FetchSnapshot")
             remedy = (
@@ -263,20 +275,33 @@ class StartWatch:
             if error == "UNSUPPORTED_VERSION" or all(feature.name != FEATURE_NAME for feature in message.features):
                 levels = ", ".join(f"{name} {int(level)}" for name, level in sorted(self._features.items()))
                 return f"Features must have ranges that include {levels}"
-            return (
-                "LogDirs (v2 and later) must have the directory.id of each meta.properties, and each listener a"
-                " SecurityProtocol from 0 to 3"
-            )
+            if any(listener.security_protocol not in SECURITY_PROTOCOLS for listener in message.listeners):
+                return "each listener must have a SecurityProtocol from 0 to 3"
+            listeners = ", and Listeners the inter-broker listener" if message.is_migrating_zk_broker else ""
+            return f"LogDirs (v2 and later) must have the directory.id of each meta.properties{listeners}"
         if api == "BrokerRegistration" and error == "BROKER_ID_NOT_REGISTERED":
             return "IsMigratingZkBroker must be set in ZooKeeper mode, and only there"
         if api == "ApiVersions" and error == "UNSUPPORTED_VERSION":
             return "the next request must have a version that this response lists"
         if api == "Fetch" and error == "INVALID_REQUEST":
-            return (
-                "Fetch must name only partition 0 of the metadata topic, and have no negative MaxWaitMs, FetchOffset or"
-                " LastFetchedEpoch, and no LastFetchedEpoch above CurrentLeaderEpoch"
-            )
+            return _remedy_of_invalid_fetch(message)
         return _REMEDIES.get(error)
+
+
+def _remedy_of_invalid_fetch(message: Any) -> str:
+    """Name the field for which KafkaRaftClient.handleFetchRequest rejects a Fetch."""
+    if not fetches_metadata_partition(message):
+        return "Topics must have only partition 0 of TopicId AAAAAAAAAAAAAAAAAAAAAQ, which needs v13 or later"
+    partition = message.topics[0].partitions[0]
+    for name, value in (
+        ("MaxWaitMs", message.max_wait_ms),
+        ("FetchOffset", partition.fetch_offset),
+        ("LastFetchedEpoch", partition.last_fetched_epoch),
+        ("CurrentLeaderEpoch", partition.current_leader_epoch),
+    ):
+        if value < 0:
+            return f"{name} must not be negative, and may be 0 in the first Fetch"
+    return "LastFetchedEpoch must not be above CurrentLeaderEpoch"
 
 
 def _quoted(request: Request) -> list[str]:

@@ -262,7 +262,7 @@ class Broker:
         self._hold_with(None)
         with self._counting_failed_starts(), setting_up("unfencing the broker"):
             await self._is_accepted()
-            await self._take_step(Step.UNFENCE, self._is_unfenced, "a heartbeat that unfences the broker")
+            await self._take_step(Step.UNFENCE, self._has_joined, "a heartbeat that unfences the broker")
         if self.stage is not BrokerStage.SERVING:
             with setting_up("connecting to the broker"):
                 await self._accepts_clients()
@@ -278,7 +278,8 @@ class Broker:
             return
 
         def diagnosis(failure: FailedError) -> Diagnosis:
-            return Diagnosis(Step.CLIENTS, failure.cause or str(failure).partition("\n")[0], self._last_registration())
+            observation = failure.cause or str(failure).partition("\n")[0]
+            return Diagnosis(Step.CLIENTS, observation, self._last_registration(), may_be_slow=True)
 
         with self._as_step(Step.CLIENTS, diagnosis), waiting_for("an ApiVersions response of the client listener"):
             await self.eventually(self.client.negotiate, PATIENCE * self.settings.timeout_s)
@@ -318,7 +319,9 @@ class Broker:
             if self.settings.process.ended is not None:
                 if not (self.starts.reached or self._watched().has_requests):
                     raise  # The command is wrong, and there is no broker to report on.
-                diagnosis = diagnosis._replace(observation=f"{diagnosis.observation}; the broker has exited")
+                diagnosis = diagnosis._replace(
+                    observation=f"{diagnosis.observation}; the broker has exited", may_be_slow=False
+                )
             if goal not in self.starts.reached and not self._rule_apis:
                 self.starts.failed = FailedStart(
                     goal, str(failure.expected), str(failure.got), diagnosis, [*self._traffic]
@@ -475,7 +478,13 @@ class Broker:
         if last is not None:
             last.remove()
 
-    def _is_unfenced(self) -> bool | None:
+    def _has_joined(self) -> bool | None:
+        """Return True if the broker is unfenced. The first time, that must not be due to one snapshot after the other.
+
+        The controller writes snapshots so often that a broker catches up by them even if every Fetch is wrong.
+        """
+        if Step.UNFENCE not in self.starts.reached and self._watched().repeats_snapshots:
+            return None
         last = next((each for each in self.requests.newest("BrokerHeartbeat") if each.answer is not None), None)
         return True if last is not None and not last.errors and not last.response.is_fenced else None
 

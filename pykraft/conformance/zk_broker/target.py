@@ -142,7 +142,8 @@ class ZkBroker(Broker):
         async def check() -> None:
             require(await get_data(self.zookeeper, path) is not None, "ZooKeeper", path, "no such znode")
 
-        with self._as_step(Step.ZNODE, lambda _: Diagnosis(Step.ZNODE, f"{path} does not exist")), waiting_for(path):
+        diagnosis = Diagnosis(Step.ZNODE, f"{path} does not exist", may_be_slow=True)
+        with self._as_step(Step.ZNODE, lambda _: diagnosis), waiting_for(path):
             await self.eventually(check, PATIENCE * self.settings.timeout_s)
 
     async def store_topic_overrides(self, name: str) -> None:
