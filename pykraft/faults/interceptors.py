@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import nullcontext
 from typing import Any
 
 from pykraft.errors import root_causes
 from pykraft.faults.crash import Crashes, CrashRule
 from pykraft.faults.disk import ERRORS, DiskFaults, DiskRule
 from pykraft.faults.migration import MigrationHold
-from pykraft.faults.requests import RequestFaults, RequestRule
+from pykraft.faults.requests import Holding, RequestFaults, RequestRule
 from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.faults.zookeeper import ZooKeeperFaults
 from pykraft.gate import Gate, Interceptor, KilledError
@@ -50,6 +51,7 @@ class FaultGate(Gate):
         hold: MigrationHold | None = None,
         node_id: int | None = None,
         is_standby: Callable[[], bool] = lambda: False,
+        holding: Holding = nullcontext,
     ) -> None:
         self._rules = rules
         self._crashes = Crashes(rules)
@@ -57,7 +59,7 @@ class FaultGate(Gate):
             hold.begin_run()
         holds = () if hold is None else (hold,)
         journals = () if journal is None else (journal,)
-        others = (RequestFaults(rules, node_id, is_standby), ZooKeeperFaults(rules), DiskFaults(rules))
+        others = (RequestFaults(rules, node_id, is_standby, holding), ZooKeeperFaults(rules), DiskFaults(rules))
         super().__init__(self._crashes, *journals, *others, *holds)
 
     def kill(self) -> None:

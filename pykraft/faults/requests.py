@@ -7,7 +7,7 @@ import inspect
 import logging
 import struct
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field, fields
 from functools import partial
 from typing import Any, Final, Generic, TypeAlias
@@ -311,6 +311,10 @@ def _corruption(name: object, api: ApiKey | None) -> Corruption:
         raise unknown("corruption", name, [each.value for each in Corruption]) from None
 
 
+Holding: TypeAlias = Callable[[KafkaRequest], AbstractContextManager[object]]
+"""Returns the context in which a rule holds or delays an outgoing request, and then sends or fails it."""
+
+
 class RequestFaults:
     """The interceptor that applies fault `rules` to the requests that a node receives or sends.
 
@@ -319,11 +323,16 @@ class RequestFaults:
     """
 
     def __init__(
-        self, rules: RulesInForce, node_id: int | None = None, is_standby: Callable[[], bool] = lambda: False
+        self,
+        rules: RulesInForce,
+        node_id: int | None = None,
+        is_standby: Callable[[], bool] = lambda: False,
+        holding: Holding = nullcontext,
     ) -> None:
         self._rules = rules
         self._node_id = node_id
         self._is_standby = is_standby
+        self._holding = holding
         self._last_fired: dict[int | None, RequestRule] = {}
         """Maps a broker id to the fault rule, if any, that fired on the latest request sent to that broker."""
 
@@ -362,9 +371,11 @@ class RequestFaults:
         message.faults.append(rule.description)
         if not message.is_incoming and not standing:
             self._last_fired[message.broker_id] = rule
+        delay = Delay(rule.action.delay_s, rule.action.hold)
         try:
-            await Delay(rule.action.delay_s, rule.action.hold).wait(rule)
-            request.answer = await _apply(rule, request, deliver)
+            with self._holding(message) if delay and not message.is_incoming else nullcontext():
+                await delay.wait(rule)
+                request.answer = await _apply(rule, request, deliver)
         finally:
             # Deferred until this task yields, so that the journal has the response by then.
             trio.lowlevel.current_trio_token().run_sync_soon(rule.finish)

@@ -6,6 +6,7 @@ import copy
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import takewhile
 from typing import Any, Final, Protocol
 
@@ -41,6 +42,8 @@ class _Kept:
         """Maps each API key (as two bytes) to the number of its latest request that was evicted to stay within the
         limits.
         """
+        self.unsent: dict[int, Request] = {}
+        """The outgoing requests that a rule holds back, by the id of their list of faults, which all copies share."""
         self.lock = threading.Lock()
         self._bytes = 0
         self._sink = sink
@@ -50,6 +53,7 @@ class _Kept:
         with self.lock:
             self.count = request.number = self.count + 1
             self.requests.append(request)
+            self.unsent.pop(id(request.faults), None)
             self._grow(len(request.sent.frame))
             if self._sink is not None:
                 self._sink.begin(request)
@@ -126,6 +130,26 @@ class Journal:
         with self._kept.lock:
             later = [*takewhile(lambda each: each.number > number, reversed(self._kept.requests))]
         return [*self._own(reversed(later))]
+
+    def unsent(self) -> list[Request]:
+        """Return the outgoing requests that a rule holds or delays now. They are recorded only once they are sent."""
+        with self._kept.lock:
+            return [*self._own(self._kept.unsent.values())]
+
+    @contextmanager
+    def holding(self, message: KafkaRequest) -> Iterator[None]:
+        """List an outgoing request in `unsent` until it is sent, or until the block ends without that."""
+        begun_s, kept = real_time.monotonic(), self._kept
+        sent = replace(message, frame=blank_request(message.frame))
+        request: Request = Request(sent, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())
+        with kept.lock:
+            kept.unsent[id(message.faults)] = request
+        try:
+            yield
+        finally:
+            with kept.lock:
+                if kept.unsent.pop(id(message.faults), None) is not None:
+                    request.unanswered, request.duration_s = "it was never sent", real_time.monotonic() - begun_s
 
     def has_dropped(self, api_key: int | None, after: int) -> bool:
         """Return whether the journal has evicted a request numbered above `after` with this API key (None for any)."""

@@ -57,7 +57,9 @@ class NodeRunner:
         """Run until cancelled, and call `on_start` when the node is ready. Raises the errors of `run_node`."""
         self._is_ready = False
         hold = self.hold if self._config.zookeeper_metadata_migration_enable else None
-        self.gate = FaultGate(self._rules, self._journal, hold, self._config.node_id, self.is_standby)
+        self.gate = FaultGate(
+            self._rules, self._journal, hold, self._config.node_id, self.is_standby, self.journal.holding
+        )
         async with trio.open_nursery() as nursery:
             run = self._settings.stand_in or run_node
             node: Node = await nursery.start(run, self._config, self._settings, emit, self.gate)

@@ -13,6 +13,7 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import count
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Final, NamedTuple, TypeAlias
@@ -109,21 +110,53 @@ def new_requests(journal: Journal) -> Iterator[list[Request]]:
     A request that hangs is yielded again when it ends.
     """
     last, waiting, hanging = 0, list[Request](), set[int]()
+    unsent = _Unsent()
     while True:
+        found = [*unsent.news(journal.unsent())]  # First, since a request goes from there to the journal.
         new = journal.after(last)
         last = new[-1].number if new else last
-        polled, waiting, found = [*waiting, *new], [], []
+        polled, waiting = [*waiting, *new], []
         for request in polled:
             if request.duration_s is not None:
                 hanging.discard(request.number)
-                found.append(request)
+                found.append(unsent.ended(request))
                 continue
             waiting.append(request)
             is_hanging = request.faults or real_time.time_ms() - request.time_ms > WAITING_S * 1000
-            if is_hanging and request.number not in hanging:
+            if is_hanging and request.number not in hanging and request not in unsent:
                 hanging.add(request.number)
                 found.append(replace(request, answer=None, duration_s=None))  # It may end before it is sent.
         yield found
+
+
+class _Unsent:
+    """The outgoing requests that were listed while a rule held them back.
+
+    They have no number in the journal yet, so each gets a negative one, under which its outcome is sent too.
+    """
+
+    def __init__(self) -> None:
+        self._numbers = count(-1, -1)
+        self._listed: dict[int, tuple[int, Request]] = {}
+
+    def __contains__(self, request: Request) -> bool:
+        return id(request.faults) in self._listed
+
+    def news(self, held: Sequence[Request]) -> Iterator[Request]:
+        """Yield the `held` requests that are not listed yet, and the listed ones that will never be sent."""
+        for request in held:
+            if request not in self:
+                self._listed[id(request.faults)] = (number := next(self._numbers)), request
+                yield replace(request, number=number, duration_s=None, unanswered=None)
+        yield from [self.ended(each) for _, each in [*self._listed.values()] if each.duration_s is not None]
+
+    def ended(self, request: Request) -> Request:
+        """Return a request that has ended, with the number and the time under which it is listed."""
+        if request not in self:
+            return request
+        number, held = self._listed.pop(id(request.faults))
+        waited_s = (request.time_ms - held.time_ms) / 1000
+        return replace(request, number=number, time_ms=held.time_ms, duration_s=waited_s + (request.duration_s or 0))
 
 
 def _serve_queries(pipe: Connection, controllers: Mapping[int, QueryRunner]) -> None:

@@ -72,7 +72,7 @@ def test_a_request_is_sent_to_the_page_when_it_ends_and_also_while_it_hangs() ->
     for number, request in enumerate(requests, 1):
         request.number, request.duration_s, request.time_ms = number, None, real_time.time_ms() + 600_000
     held.faults.append("on('Metadata', hold=True)")
-    found = new_requests(SimpleNamespace(after=lambda number: requests[number:]))
+    found = new_requests(SimpleNamespace(after=lambda number: requests[number:], unsent=list))
 
     def sent():
         return [(each.number, each.duration_s) for each in next(found)]

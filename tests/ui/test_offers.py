@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from playwright.sync_api import expect
 
-from pykraft.testing import cluster
+from pykraft.testing import cluster, kafka_migration
 from pykraft.transport import FrameError
 from tests.chaos.wire import PATIENT, fetch, produce, until
 from tests.support.command import send, started
@@ -101,3 +101,20 @@ def test_a_held_request_is_listed_until_it_is_released(c, page):
     follow(page, "All", exact=True)
     write(page.get_by_label("Search"), "produce")
     expect(row.locator(".result")).to_have_text(["ok"])
+
+
+@pytest.mark.parametrize(("fault", "result"), [({}, "ok"), ({"close": True}, "no response")])
+def test_a_held_request_to_a_broker_is_listed_once_and_gets_its_outcome(fault, result, open_page):
+    with kafka_migration(simulated=True) as m:
+        m.advance("dual-write")
+        with opened(open_page, m.controller) as page:
+            rule = m.controller.on("UpdateMetadata", broker=1, hold=True, **fault)
+            m.controller.create_topic("orders")
+            follow(page, "Requests")
+            write(page.get_by_label("Search"), "hold=True")
+            results = page.locator(".lines li", has_text="UpdateMetadata").locator(".result")
+            expect(results).to_contain_text(["no response yet"])
+            rule.release()
+            expect(page.locator(".lines")).not_to_contain_text("no response yet")
+            expect(results).to_have_count(1)
+            expect(results).to_contain_text([result])
