@@ -21,7 +21,7 @@ from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
 from tests.chaos import wire
 from tests.support.in_process import run
-from tests.support.profile import seeds
+from tests.support.profile import MANY_EXAMPLES, seeds
 from tests.support.waiting import until
 from tests.ui.live_pages import cells, opened, shown_status, status, summary, transact
 
@@ -29,6 +29,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 
 TOPICS = {"t": [[1, 2], [2, 3], [3, 1]], "single": [[3]]}
 PARTITIONS = [(topic, number) for topic, replicas in TOPICS.items() for number in range(len(replicas))]
+VERDICT = r"No problem found|\d+ problems?|Cannot tell"
 FAULTS = {"error": "KAFKA_STORAGE_ERROR"}, {"close": True}, {"error": "NOT_LEADER_OR_FOLLOWER"}
 
 
@@ -129,14 +130,23 @@ def is_in_sync(image):
 
 
 def diagnosed(handle):
-    """Return the verdict of `log diagnose` on the active controller's log."""
+    """Return the verdict of `log diagnose` on the active controller's log, and each finding with its repair."""
     printed = run("log", "diagnose", handle.data_directory).output
-    return re.search(r"No problem found|\d+ problems?", printed)[0]
+    found = re.findall(r"^(\S.*)\n(?:  \w+s: .*\n)?  Repair: (.*)", printed, re.MULTILINE)
+    assert len(found) == printed.count("Repair: ")
+    return re.search(VERDICT, printed)[0], sorted((text, repair.replace("`", "")) for text, repair in found)
 
 
 def shown_diagnosis(page):
-    found = re.search(r"No problem found|\d+ problems?|Cannot tell", page.locator("main").inner_text())
-    return found and found[0]
+    text, items = page.locator("main").evaluate(
+        """(main) => [main.innerText, [...main.querySelectorAll(".problems li")]
+            .map((item) => [item.firstChild.innerText, item.lastChild.innerText])]"""
+    )
+    found = [
+        (re.sub("^(Risk|Over): ", "", what), re.sub(r" History of broker \d+$|`", "", repair)) for what, repair in items
+    ]
+    verdict = re.search(VERDICT, text)
+    return verdict and verdict[0], sorted(found)
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=6))
@@ -211,7 +221,9 @@ def test_the_migration_tab_agrees_with_the_status_and_offers_exact_rules(seed, o
         with opened(open_page, m.controller, "?tab=migration") as page:
             rest("before the copy")
             m.advance("dual-write")
-            for fault in rng.sample([fail_over, hold_writes, lose_broker, fail_requests], 4):
+            # Each status takes seconds while writes are held, and test_present.py has that case.
+            faults = [fail_over, lose_broker, fail_requests, *([hold_writes] if MANY_EXAMPLES else [])]
+            for fault in rng.sample(faults, len(faults)):
                 for _ in fault():
                     rest(f"during {fault.__name__}")
             failures = offered_rules(m.controller, {})
