@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -25,15 +25,30 @@ CHANGES_MAX: Final = 30
 """The most changes of the selected timeline step that are listed at a time."""
 MATCHES_MAX: Final = 3
 """The most matching changes that search results show per timeline step, except for the selected step."""
+COUNTED_MAX: Final = 20_000
+"""The number of matching changes beyond an end of the list at which a search stops counting."""
 SHORT_MAX: Final = 120
 """The maximum length of a change's description in a timeline step that is not selected."""
 
 
 class _Beyond(NamedTuple):
-    """The nearest step beyond an end of the list, and the number of such steps unless counting them takes a search."""
+    """The nearest step beyond an end of the list, and the number of such steps, which may be a lower limit."""
 
     number: int
-    steps: int | None = None
+    steps: int
+    is_exact: bool = True
+
+
+def _beyond(found: Iterator[list[Line]]) -> _Beyond | None:
+    """Count the matching steps that are not listed, nearest first. Return None if there is none."""
+    if (nearest := next(found, None)) is None:
+        return None
+    steps, changes = 1, len(nearest)
+    for lines in found:
+        steps, changes = steps + 1, changes + len(lines)
+        if changes >= COUNTED_MAX:
+            return _Beyond(nearest[0].number, steps, is_exact=False)
+    return _Beyond(nearest[0].number, steps)
 
 
 class ChangeList:
@@ -85,17 +100,18 @@ class ChangeList:
             return topic in (line.topic or "").lower() and search.matches(line.text, self._history.time_ms(line.number))
 
         if address.selection is None:
-            before, after = (
-                [*islice(self._index.search(steps, [topic, *search.texts], matches), AROUND + 1)]
+            sides = [
+                self._index.search(steps, [topic, *search.texts], matches)
                 for steps in (range(number, -1, -1), range(number + 1, size))
-            )
+            ]
         else:
             found = self._subjects.of(address.selection, size)
             if topic or search:
                 found = [own for lines in found if (own := [*filter(matches, lines)])]
             split = bisect_right(found, number, key=lambda lines: lines[0].number)
-            before, after = found[:split][::-1], found[split:]
-        items, listed = [], [*reversed(before[:AROUND]), *after[:AROUND]]
+            sides = [reversed(found[:split]), iter(found[split:])]
+        before, after = ([*islice(each, AROUND)] for each in sides)
+        items, listed = [], [*reversed(before), *after]
         for lines in listed:
             step, is_latest = lines[0].number, bool(before) and lines is before[0]
             shown = page_at(address.rest, len(lines), CHANGES_MAX) if is_latest else range(len(lines))[:MATCHES_MAX]
@@ -103,10 +119,7 @@ class ChangeList:
             if address.broker is not None and lines[0].partition is None:
                 own += [line for line in self._index.lines(step, 1) if line.is_sum]
             items.append(self._item(step, own, shown, len(lines), address, is_chosen=is_latest))
-        earlier, later = (
-            _Beyond(each[AROUND][0].number, address.selection and len(each) - AROUND) if len(each) > AROUND else None
-            for each in (before, after)
-        )
+        earlier, later = map(_beyond, sides)
         return self._with_links(self._with_days([each[0].number for each in listed], items), earlier, later, address)
 
     def _with_days(self, numbers: Sequence[int], items: list[Element]) -> list[Element]:
@@ -129,7 +142,7 @@ class ChangeList:
         def link(text: str, beyond: _Beyond | None) -> list[Element]:
             if beyond is None:
                 return []
-            count = None if beyond.steps is None else e("small", f"{beyond.steps:,}")
+            count = e("small", f"{'' if beyond.is_exact else 'at least '}{beyond.steps:,}")
             href = address.link(at=self._history.offset(beyond.number))
             return [e("li", e("a", text, count, href=href, class_=SERVED), class_="further")]
 

@@ -84,6 +84,17 @@ def test_a_topic_search_lists_matching_changes_with_links_to_earlier_and_later_o
     assert ("Earlier changes" in shown, "Later changes" in shown, "two-0" in shown) == (True, True, False)
 
 
+@pytest.mark.parametrize(("counted_max", "counts"), [(100, ["8", "6"]), (7, ["at least 7", "6"])])
+def test_a_search_says_how_many_earlier_and_later_changes_match(counted_max, counts, tmp_path, monkeypatch):
+    monkeypatch.setattr(change_list, "AROUND", 3)
+    monkeypatch.setattr(change_list, "COUNTED_MAX", counted_max)
+    log = Log(tmp_path)
+    log.add(*topic("one", [1]), *topic("two", [1]))
+    offsets = [log.add(change(name, 0, leader=1)) for _ in range(20) for name in ("two", "one")]
+    shown = html(read(tmp_path), find="one-0", at=str(offsets[21]))
+    assert re.findall(r"(?:Earlier|Later) changes<small>(.*?)<", shown) == counts
+
+
 @pytest.mark.integration
 def test_the_cluster_page_does_not_depend_on_how_often_its_history_caches_an_image(monkeypatch):
     whole = read(INCIDENT / "follower")
