@@ -84,7 +84,7 @@ class LiveCluster:
 
     def read(self, on_more: Callable[[], None]) -> None:
         """Poll the controllers' state, and follow the leader's log, until the controllers' process ends."""
-        source = None
+        source, announced_s = None, real_time.monotonic()
         with suppress(EOFError, OSError):
             while True:
                 try:
@@ -98,7 +98,9 @@ class LiveCluster:
                     self._state = state
                     self._lags += [] if state.lag is None else [state.lag]
                     self._reading.set_doubt(None)
-                if self._is_open("quorum") or self._is_open("migration"):
+                # A browser asks again only after news, so each view needs some, however long this poll has taken.
+                if any(self._is_open(tab) or at_s >= announced_s for tab, at_s in [*self._shown_s.items()]):
+                    announced_s = real_time.monotonic()
                     on_more()
                 real_time.sleep(INTERVAL_S)
 
