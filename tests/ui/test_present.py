@@ -29,6 +29,7 @@ def test_held_writes_to_zookeeper_block_the_migration(open_page):
             agrees(page, m, "blocked")
             expect(page.locator(".stages")).to_contain_text("Restart no broker")
             expect(page.locator(".stages")).not_to_contain_text("process.roles=broker")
+            expect(page.locator(".problems")).to_contain_text("in KRaft mode once pykraft migration status says so")
             rule.remove()
             agrees(page, m, "on track")
 

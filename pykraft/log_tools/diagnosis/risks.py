@@ -94,7 +94,7 @@ def _migration(image: MetadataImage) -> Explanation:
             repair = "Restart every controller with zookeeper.metadata.migration.enable=true."
     elif old:
         cause = f"{brokers_text(old)} {'are' if len(old) > 1 else 'is'} still in ZooKeeper mode"
-        repair = "Restart each in KRaft mode, or roll the migration back."
+        repair = "Restart each in KRaft mode once `pykraft migration status` says so, or roll the migration back."
     return Explanation(
         "unfinished-migration",
         f"has been in the migration state {image.zk_migration_state.name} since {{when}}",
