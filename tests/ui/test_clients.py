@@ -6,7 +6,7 @@ from playwright.sync_api import expect
 from pykraft.testing import WaitTimeoutError, cluster
 from tests.chaos.wire import PATIENT, commit, coordinator, produce, until
 from tests.ui.live_pages import cells, opened, transact
-from tests.ui.person import follow
+from tests.ui.person import PHONE, follow
 
 pytestmark = pytest.mark.integration
 
@@ -95,3 +95,16 @@ def test_the_pages_of_a_cluster_that_has_ended_say_so_and_ask_no_more(open_page)
     expect(page.locator("body")).not_to_contain_text(directory)
     follow(page, "Clients")
     expect(page.get_by_role("alert")).to_contain_text("The cluster is not running")
+
+
+def test_long_names_keep_their_partition_and_leave_the_rows_low_on_a_phone(c, page):
+    name = "com.example.billing.invoices.settled.eu-central.v2"
+    c.create_topic(name, assignments=[[1]])
+    c.create_topic("t", assignments=[[1]])
+    produce(c.broker(1), b"a value of several words")
+    page.set_viewport_size(PHONE)
+    expect(cells(page, "t-0").nth(LATEST_VALUE)).to_have_text("a value of several words")
+    assert cells(page, "t-0").first.bounding_box()["height"] < 60
+    long = cells(page, f"{name}-0")
+    assert long.first.evaluate("(cell) => cell.scrollWidth <= cell.clientWidth")
+    expect(long.nth(1)).to_be_in_viewport()
