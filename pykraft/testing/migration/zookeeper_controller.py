@@ -46,13 +46,15 @@ EPOCH_DURING_DELETE: Final = -2
 class Work:
     """What ZooKeeper's controller has to look at, besides the `admin_znodes`.
 
-    `topics` have changed in ZooKeeper; None means all. The other fields have what admin requests ask for.
+    `topics` have changed in ZooKeeper; None means all. The next fields have what admin requests ask for. The
+    controller adds each partition that it has not skipped to `handled`.
     """
 
     topics: Collection[str] | None = ()
     reassignments: dict[PartitionName, list[int]] = field(default_factory=dict)
     preferred: Collection[PartitionName] = ()
     unclean: Collection[PartitionName] = ()
+    handled: set[PartitionName] = field(default_factory=set)
 
 
 class ZooKeeperController:
@@ -133,6 +135,7 @@ class ZooKeeperController:
             self._wanted.open_reassignments[key] = wanted
         for state in steps[1:]:
             self._write(path, znodes.encode_partition_state(replace(state, controller_epoch=self._epoch)))
+        self._work.handled.add(key)
         return api.LeaderAndIsrPartitionState(
             partition_index=number,
             leader=state.leader,

@@ -12,11 +12,13 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from pykraft import testing
 from pykraft.cli.main import main
+from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages import alter_partition_reassignments_request as moves
 from pykraft.protocol.messages import create_partitions_request as more
 from pykraft.protocol.messages import create_topics_request as create
 from pykraft.protocol.messages import elect_leaders_request as elect
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
+from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
 from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
@@ -207,3 +209,82 @@ def test_the_status_of_a_simulated_migration(m, capsys):
         m.controller.address,
     ]
     assert main(command) == 0, capsys.readouterr().out
+
+
+def config_znode(config):
+    return {"version": 1, "config": config}
+
+
+def stored_config(m, entity):
+    return json.loads(m.zookeeper.get(f"/config/{entity}"))["config"]
+
+
+@pytest.mark.integration
+def test_a_request_does_not_overwrite_a_damaged_entity(m, tool):
+    acl = {"principal": "User:z", "permissionType": "Allow", "operation": "Read", "host": "*"}
+    damaged = {
+        "/config/users/u": config_znode({"consumer_byte_rate": "5", "owner": "team"}),
+        "/config/topics/orders": config_znode({"cleanup.policy": "compact", "retention.ms": 5}),
+        "/kafka-acl/Topic/a": {"version": 1, "acls": [acl, {**acl, "operation": "Reed"}]},
+    }
+    assert tool.write([*damaged.items()]) == []
+    rate = [quotas.OpData("producer_byte_rate", 9.0)]
+    entries = [quotas.EntryData([quotas.EntityData("user", name)], rate) for name in ("a", "u")]
+    for request in (
+        (quotas.AlterClientQuotasRequestData(entries), 1),
+        set_config(2, "orders", "segment.ms", "99999"),
+        (CreateAclsRequestData([AclCreation(2, "a", 3, "User:a", "*", 3, 3)]), 3),
+    ):
+        assert {*tool.send(*request)} == {"UNKNOWN_SERVER_ERROR"}
+    assert {path: json.loads(m.zookeeper.get(path)) for path in damaged} == damaged
+    assert m.zookeeper.get_children("/config/users") == ["u"], "a rejected request writes nothing"
+
+    tool.write([("/config/users/u", config_znode({"consumer_byte_rate": "5"}))])
+    assert tool.send(quotas.AlterClientQuotasRequestData(entries), 1) == []
+    assert stored_config(m, "users/u") == {"consumer_byte_rate": "5", "producer_byte_rate": "9"}
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("secret", ["another", None])
+def test_a_broker_ignores_only_the_password_that_it_cannot_decode(m, secret):
+    broker = m.broker(1)
+    broker.restart(password_encoder_secret="first")
+    for key, value in ("listener.name.plaintext.ssl.key.password", "x"), ("log.retention.ms", "7"):
+        assert error_names(ask(broker.address, *set_config(4, "1", key, value))) == []
+    broker.restart(password_encoder_secret=secret)
+    assert error_names(ask(broker.address, *set_config(4, "1", "num.io.threads", "9"))) == []
+    assert stored_config(m, "brokers/1") == {"log.retention.ms": "7", "num.io.threads": "9"}
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("wanted", [{}, {"segment.ms": "99999"}, {"retention.ms": "5"}], ids=str)
+def test_a_new_topic_replaces_a_leftover_config(m, tool, wanted):
+    leftover = {"retention.ms": "5", "cleanup.policy": "compact"}
+    tool.write([("/config/topics/new", config_znode(leftover))])
+    request, version = new_topic("new", 1)
+    request.topics[0].configs = [create.CreatableTopicConfig(*each) for each in wanted.items()]
+    for request.validate_only, expected in (True, leftover), (False, wanted):
+        assert tool.send(request, version) == []
+        assert stored_config(m, "topics/new") == expected
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("path", ["/controller_epoch", "/brokers/topics/orders/partitions/0/state"])
+def test_a_reassignment_that_the_controller_skips_is_an_error(m, tool, path):
+    intact = m.zookeeper.get(path)
+    m.zookeeper.set(path, b"{")
+    assert tool.send(*move("orders", [2, 1])) == ["UNKNOWN_SERVER_ERROR"]
+    m.zookeeper.set(path, intact)
+    assert tool.send(*move("orders", [2, 1])) == []
+    assert json.loads(m.zookeeper.get("/brokers/topics/orders"))["partitions"] == {"0": [2, 1]}
+
+
+@pytest.mark.integration
+def test_an_election_that_the_controller_skips_is_an_error(m, tool):
+    election = elect.ElectLeadersRequestData(0, [elect.TopicPartitions("orders", [0])], 30_000), 2
+    assert tool.send(*move("orders", [2, 1])) == []
+    epoch = m.zookeeper.get("/controller_epoch")
+    m.zookeeper.set("/controller_epoch", b"{")
+    assert (tool.send(*election), leader_at(m.broker(1))) == (["UNKNOWN_SERVER_ERROR"], 1)
+    m.zookeeper.set("/controller_epoch", epoch)
+    assert (tool.send(*election), leader_at(m.broker(1))) == ([], 2)

@@ -39,6 +39,7 @@ from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker
+from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.server.handlers.alter_client_quotas import unresolvable_hosts
 from pykraft.testing.migration.admin_requests.znode_image import CLIENT_ENTITIES, ZnodeImage
 from pykraft.testing.migration.zookeeper_controller import Work
@@ -144,6 +145,8 @@ class ZooKeeperChanges:
         ctx = OperationContext(image, self._config, BrokerHeartbeatManager(0), "", 0, now_ms, 0, Random())
         delta = None
         try:
+            if request.API_KEY == ApiKey.CREATE_TOPICS:
+                _drop_leftover_configs(image, request)
             result = OPERATIONS[request.API_KEY](ctx, request, **options)
             while True:
                 apply_messages(image, [each.message for each in result.records], 0, 0)
@@ -151,8 +154,9 @@ class ZooKeeperChanges:
                     break
                 result = result.rest(ctx)
             delta = image.take_delta() or MetadataDelta()
-            if not getattr(request, "validate_only", False):
-                _add_named_entities(delta, image, result.response)
+            if getattr(request, "validate_only", False):
+                return result.response, []
+            _add_named_entities(delta, image, result.response)
             return result.response, [op for each in self._planner.delta(image, delta) for op in each.ops]
         finally:
             if (delta := delta or image.take_delta()) is not None:
@@ -178,7 +182,7 @@ class ZooKeeperChanges:
             self._write([Create(paths.delete_topic(name)) for name in changed])
         else:
             wanted = {path for name in changed for path in (paths.topic(name), paths.topic_config(name))}
-            self._write([op for op in ops if op.path in wanted])
+            self._write([each for op in ops if op.path in wanted for each in _emptied_as_by_a_broker(op, self._tree)])
         self._sessions.control()
         return [] if getattr(request, "validate_only", False) else [*changed.values()]
 
@@ -203,16 +207,16 @@ class ZooKeeperChanges:
 
     def _elect(self, request: Any, response: Any) -> None:
         elected = {
-            (topic.topic, each.partition_id)
+            (topic.topic, each.partition_id): each
             for topic in response.replica_election_results
             for each in topic.partition_result
             if self._accepts(ApiKey.ELECT_LEADERS, topic.topic, each)
         }
         is_unclean = request.election_type == ElectionType.UNCLEAN
-        self._sessions.control(Work(unclean=elected) if is_unclean else Work(preferred=elected))
+        self._ask_controller(Work(unclean=elected) if is_unclean else Work(preferred=elected), elected)
 
     def _reassign(self, image: MetadataImage, request: Any, response: Any) -> None:
-        work, live = Work(), self._broker.zk_replicas.metadata.brokers
+        work, accepted, live = Work(), {}, self._broker.zk_replicas.metadata.brokers
         for topic, results in zip(request.topics, response.responses, strict=True):
             for entry, result in zip(topic.partitions, results.partitions, strict=True):
                 found = image.topics_by_name.get(topic.name)
@@ -226,7 +230,15 @@ class ZooKeeperChanges:
                     _reject(result, ErrorCode.INVALID_REPLICA_ASSIGNMENT, reason)
                 elif self._accepts(ApiKey.ALTER_PARTITION_REASSIGNMENTS, topic.name, result):
                     work.reassignments[topic.name, entry.partition_index] = target
+                    accepted[topic.name, entry.partition_index] = result
+        self._ask_controller(work, accepted)
+
+    def _ask_controller(self, work: Work, results: Mapping[tuple[str, int], Any]) -> None:
+        """Let ZooKeeper's controller do the work, and reject the result of each partition that it skips."""
         self._sessions.control(work)
+        reason = f"The controller skips this partition: its state or {paths.CONTROLLER_EPOCH} is missing or damaged."
+        for key in results.keys() - work.handled:
+            _reject(results[key], ErrorCode.UNKNOWN_SERVER_ERROR, reason)
 
     def _change_entities(self, request: Any, response: Any, ops: list[Op]) -> None:
         """Write configs, quotas, credentials or ACLs, and reject those that the planner has no znode for."""
@@ -245,6 +257,9 @@ class ZooKeeperChanges:
         is_config = any(op.path.startswith(paths.CONFIG) for op in ops)
         if is_config and f"{paths.BROKER_IDS}/{self._sessions.controller_id}" not in self._tree.nodes:
             raise ApiError(ErrorCode.STALE_CONTROLLER_EPOCH, "A broker writes no config under a KRaft controller.")
+        if damaged := [op.path for op in ops if op.path in self._current.damaged]:
+            reason = f"The znode {damaged[0]} is damaged, and the request would erase what it holds."
+            raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, reason)
         for op in ops:
             self._write([*_emptied_as_by_a_broker(op, self._tree)])
 
@@ -254,6 +269,13 @@ class ZooKeeperChanges:
             if (index := failed_index(results)) is not None:
                 reason = f"ZooKeeper rejects the write of {ops[index].path} with {results[index].code.name}."
                 raise default_error(ErrorCode.UNKNOWN_SERVER_ERROR, reason)
+
+
+def _drop_leftover_configs(image: MetadataImage, request: Any) -> None:
+    """Remove the configs that ZooKeeper has for topics which do not exist yet. Kafka overwrites them."""
+    for name in {each.name for each in request.topics if each.name not in image.topics_by_name}:
+        keys = image.configs.get(ConfigResource(ResourceType.TOPIC, name), ())
+        apply_messages(image, [ConfigRecord(ResourceType.TOPIC, name, key, None) for key in keys], 0, 0)
 
 
 def _add_named_entities(delta: MetadataDelta, image: MetadataImage, response: Any) -> None:

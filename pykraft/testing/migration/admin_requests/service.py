@@ -114,6 +114,9 @@ class _NoSecret(PlainPasswords):
     def encode(self, password: str) -> str:
         raise ApiError(ErrorCode.INVALID_REQUEST, f"The broker needs {SECRET} to store a password.")
 
+    def decode(self, encoded: str) -> str:
+        raise ValueError(f"the broker has no {SECRET}")
+
 
 class _Services(BrokerServices):
     """The services of a broker without replicas of records. As they stand, they are those of KRaft mode."""

@@ -36,7 +36,7 @@ class ZnodeImage:
     """Follows ZooKeeper until `close`. Each entity is converted alone, and a damaged one counts as missing.
 
     With `is_announced`, the image has only the ACLs and broker configs, as change notifications have announced them.
-    Only one thread may call `entities` and `with_topics`.
+    Only one thread may call `entities` and `with_topics`. Both update `damaged`, the paths of the damaged entities.
     """
 
     def __init__(self, zookeeper: FakeZooKeeper, passwords: PasswordEncoder, *, is_announced: bool) -> None:
@@ -49,6 +49,7 @@ class ZnodeImage:
         self._changed_topics: set[str] = set()
         self._undo: dict[str, MetadataDelta] = {}
         """By an entity's path, the delta whose reversal takes it out of the image."""
+        self.damaged: set[str] = set()
         with zookeeper.lock:
             for path in self._nodes:
                 self._note(path)
@@ -104,6 +105,10 @@ class ZnodeImage:
         with suppress(KeyError, ValueError, ReplayError, ZooKeeperError):
             apply_messages(image, [each.message for each in records()], 0, 0)
             is_whole = True
+        if is_whole or path not in self._nodes:
+            self.damaged.discard(path)
+        else:
+            self.damaged.add(path)
         if (delta := image.take_delta()) is not None:
             if is_whole:
                 self._undo[path] = delta
@@ -118,7 +123,10 @@ class ZnodeImage:
             return config_records(ResourceType.TOPIC, name, znodes.decode_config(path, data))
         contents = ZkContents()
         if parent == paths.CONFIG_BROKERS:
-            contents.broker_configs[path] = decode_passwords(path, znodes.decode_config(path, data), self._passwords)
+            configs = contents.broker_configs.setdefault(path, {})
+            for key, value in znodes.decode_config(path, data).items():
+                with suppress(znodes.ZnodeError):  # Kafka ignores a password that it cannot decode.
+                    configs |= decode_passwords(path, {key: value}, self._passwords)
         elif path.startswith(CLIENT_ENTITIES):
             contents.client_entities[path] = znodes.decode_config(path, data)
         else:
