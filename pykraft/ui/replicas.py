@@ -9,6 +9,8 @@ from pykraft.protocol.messages.describe_quorum_response import PartitionData, Re
 from pykraft.ui.elements import Element, e
 
 COLUMNS: Final = ("Node", "Part", "Log ends at", "Behind", "Last caught up")
+LATE_MS_MAX: Final = 2_000
+"""How long a replica with all records may go without a Fetch and still count as current. It fetches twice a second."""
 
 
 def replicas(quorum: PartitionData | None) -> Iterator[Element]:
@@ -32,12 +34,13 @@ def _replica(replica: ReplicaState, part: str, quorum: PartitionData) -> Element
     leader = max(quorum.current_voters, key=lambda each: (each.replica_id == quorum.leader_id, each.log_end_offset))
     behind = max(0, leader.log_end_offset - replica.log_end_offset)
     late_ms = leader.last_caught_up_timestamp - replica.last_caught_up_timestamp
-    caught_up = "never" if replica.last_caught_up_timestamp < 0 else f"{late_ms / 1000:.1f} s ago" if behind else "now"
+    is_silent = late_ms > LATE_MS_MAX  # While the log stands still, a dead replica is not behind.
+    caught_up = f"{late_ms / 1000:.1f} s ago" if behind or is_silent else "now"
     return e(
         "tr",
         e("td", str(replica.replica_id)),
         e("td", "leader" if replica.replica_id == quorum.leader_id else part),
         e("td", f"{replica.log_end_offset:,}"),
         e("td", f"{behind:,}", class_="warn" if behind else None),
-        e("td", caught_up),
+        e("td", "never" if replica.last_caught_up_timestamp < 0 else caught_up, class_="warn" if is_silent else None),
     )

@@ -13,3 +13,11 @@ def test_the_replica_table_renders_when_the_leader_is_not_a_voter() -> None:
     found = to_html(replicas(PartitionData(leader_id=1, high_watermark=98, current_voters=voters)))
     assert "<td>2</td><td>voter</td><td>98</td><td>0</td>" in found
     assert '<td>3</td><td>voter</td><td>97</td><td class="warn">1</td>' in found
+
+
+def test_a_silent_voter_of_an_idle_log_has_not_caught_up_now() -> None:
+    times = {1: 60_000, 2: 59_500, 3: 54_000}
+    voters = [ReplicaState(replica_id=key, log_end_offset=16, last_caught_up_timestamp=ms) for key, ms in times.items()]
+    found = to_html(replicas(PartitionData(leader_id=1, high_watermark=16, current_voters=voters)))
+    assert "<td>2</td><td>voter</td><td>16</td><td>0</td><td>now</td>" in found
+    assert '<td>3</td><td>voter</td><td>16</td><td>0</td><td class="warn">6.0 s ago</td>' in found
