@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from pykraft.broker.metadata.zk_metadata import ZkMetadata
 from pykraft.broker.metadata.zk_replica_rules import PartitionName, ReplicaRules
 from pykraft.migration.propagator import ControlRequest, RequestType
@@ -29,15 +31,16 @@ class SimulatedReplicas:
     """Applies LeaderAndIsr, UpdateMetadata and StopReplica.
 
     `partitions` has the latest state of each replica by (topic, partition). `logs` has the topic id of each replica on
-    the disk, which outlasts a restart. `metadata` is what UpdateMetadata has told the broker. `revision` counts the
-    requests. `rules` validates each request; if it is None, every request is accepted.
+    the disk, which outlasts a restart. `metadata` is what UpdateMetadata has told the broker. `on_change` gets the
+    topic id, the partition's number and its new state, which is None for a removed replica. `rules` validates each
+    request; if it is None, every request is accepted.
     """
 
     def __init__(self, rules: ReplicaRules | None = None, logs: dict[PartitionName, Uuid] | None = None) -> None:
         self.partitions: dict[PartitionName, LeaderAndIsrPartitionState] = {}
         self.metadata = ZkMetadata()
         self.logs = logs or {}
-        self.revision = 0
+        self.on_change: Callable[[Uuid, int, LeaderAndIsrPartitionState | None], None] = lambda *_: None
         self.has_kraft_controller = False
         self._rules = rules
 
@@ -60,7 +63,6 @@ class SimulatedReplicas:
                 response = StopReplicaResponseData(error) if error else self._stop_replica(request)
         if not error:
             self.has_kraft_controller = request.is_kraft_controller
-        self.revision += 1
         return response
 
     def _replaces_all(self, request: LeaderAndIsrRequestData | UpdateMetadataRequestData) -> bool:
@@ -98,7 +100,10 @@ class SimulatedReplicas:
             error = self._rules.state_error(state, topic_id, held, self.logs.get(key))
             if error or (held is not None and state.partition_epoch < held.partition_epoch):
                 return error
+        if self.logs.get(key, topic_id) != topic_id:
+            self._remove(key)
         self.logs[key], self.partitions[key] = topic_id, state
+        self.on_change(topic_id, state.partition_index, state)
         return ErrorCode.NONE
 
     def _remove_strays(self, request: LeaderAndIsrRequestData) -> None:
@@ -123,4 +128,5 @@ class SimulatedReplicas:
 
     def _remove(self, key: PartitionName) -> None:
         self.partitions.pop(key, None)
-        self.logs.pop(key, None)
+        if (topic_id := self.logs.pop(key, None)) is not None:
+            self.on_change(topic_id, key[1], None)

@@ -7,7 +7,7 @@ Source: Partition.scala (maybeExpandIsr, maybeShrinkIsr) in Kafka 3.9.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -21,6 +21,8 @@ from pykraft.broker.server import BrokerServer
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicPartition
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState
+from pykraft.protocol.uuids import Uuid
 
 CHECK_INTERVAL_S: Final = 0.01
 
@@ -37,62 +39,73 @@ class SimulatedLeader:
     def __init__(self, server: BrokerServer, peers: Mapping[int, SimulatedLeader], lag_s_max: float) -> None:
         self._server, self._broker, self._peers, self._lag_s_max = server, server.state, peers, lag_s_max
         self._known: tuple[object, _Replicas] = None, {}
+        self._received: _Replicas = {}
         self._confirmed: _Replicas = {}
         self._absent_since_s: dict[tuple[TopicPartition, int], float] = {}
         self._requests = 0
+        self.unchecked: set[TopicPartition] = set()
+        """The partitions for which any broker has received a state since this leader last looked at them."""
+        self._broker.zk_replicas.on_change = self._receive
 
     @property
     def revision(self) -> object:
-        """A value that changes whenever `replicas` may have changed."""
+        """A value that changes whenever `replicas` may have changed, other than by a request of the controller."""
         broker = self._broker
-        return id(self), broker.running, broker.zk_replicas.revision if broker.is_zk_broker else broker.fetched_offset
+        return id(self), broker.running, None if broker.is_zk_broker else broker.fetched_offset
 
     @property
     def replicas(self) -> _Replicas:
-        """The partitions that the broker currently leads or follows. Safe to read from any thread."""
-        revision, (known, replicas) = self.revision, self._known
-        if revision != known:
-            self._known = revision, (replicas := self._read_replicas())
-        return replicas
-
-    def _read_replicas(self) -> _Replicas:
-        broker = self._broker
+        """The partitions that the broker currently leads or follows."""
+        broker, revision = self._broker, self.revision
         if not broker.running:
             return {}
-        if not broker.is_zk_broker:
-            return broker.metadata_log.read(lambda image: replicas_in_image(image, broker.broker_id))
-        logs = broker.zk_replicas.logs.copy()
-        return {
-            TopicPartition(logs[name], each.partition_index): PartitionRegistration(
-                tuple(each.replicas), tuple(each.isr), each.leader, each.leader_epoch, each.partition_epoch
+        if broker.is_zk_broker:
+            return self._received
+        if revision != self._known[0]:
+            self._known = revision, broker.metadata_log.read(lambda image: replicas_in_image(image, broker.broker_id))
+        return self._known[1]
+
+    def _receive(self, topic_id: Uuid, number: int, state: LeaderAndIsrPartitionState | None) -> None:
+        """Note the state that a controller has sent. ZooKeeper's controller calls this from any thread."""
+        key = TopicPartition(topic_id, number)
+        if state is None:
+            self._received.pop(key, None)
+        else:
+            self._received[key] = PartitionRegistration(
+                tuple(state.replicas), tuple(state.isr), state.leader, state.leader_epoch, state.partition_epoch
             )
-            for name, each in broker.zk_replicas.partitions.copy().items()
-            if name in logs
-        }
+        for each in list(self._peers.values()):
+            each.unchecked.add(key)
 
     async def run(self) -> None:
         """Send AlterPartition to the KRaft controller whenever an ISR should change, until cancelled."""
         checked: object = None
         while True:
             await trio.sleep(CHECK_INTERVAL_S)
-            revisions = [each.revision for each in list(self._peers.values())]
+            live = self._broker.live_brokers if self._broker.is_zk_broker else None
+            revisions = live, [each.revision for each in list(self._peers.values())]
             is_due = min(self._absent_since_s.values(), default=float("inf")) + self._lag_s_max <= trio.current_time()
             has_controller = not self._broker.is_zk_broker or self._broker.zk_replicas.has_kraft_controller
-            if has_controller and (is_due or revisions != checked):
+            if has_controller and (is_due or self.unchecked or revisions != checked):
+                keys = {self.unchecked.pop() for _ in range(len(self.unchecked))}
+                keys.update(key for key, _ in self._absent_since_s)
+                proposals = self._proposals(keys if revisions == checked else [*self.replicas])
                 checked = revisions
-                if proposals := self._proposals():
+                if proposals:
                     checked = None
                     with suppress(*CONNECTION_ERRORS):
                         await self._send(proposals)
                     await trio.sleep(RETRY_BACKOFF_S)
 
-    def _proposals(self) -> _Proposals:
+    def _proposals(self, keys: Iterable[TopicPartition]) -> _Proposals:
+        """Return the ISR changes of these partitions, which must include each that has an absent follower."""
         own_id, now_s, eligible = self._broker.broker_id, trio.current_time(), self._eligible()
         followers = {broker_id: peer.replicas for broker_id, peer in list(self._peers.items())}
         earlier, self._absent_since_s = self._absent_since_s, {}
         proposals: _Proposals = {}
-        for key, received in self.replicas.items():
-            if received.leader != own_id:
+        replicas = self.replicas
+        for key in keys:
+            if (received := replicas.get(key)) is None or received.leader != own_id:
                 continue
             state = max(received, self._confirmed.get(key, received), key=lambda each: each.partition_epoch)
             fetching = [each for each in state.replicas if _follows(followers.get(each, {}).get(key), received)]

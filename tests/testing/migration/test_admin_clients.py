@@ -5,6 +5,7 @@ import logging
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException, Producer
@@ -24,6 +25,7 @@ from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRe
 from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
 from pykraft.protocol.messages.list_partition_reassignments_request import ListPartitionReassignmentsRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
+from pykraft.testing.migration import simulated_leaders
 from tests.support.waiting import until
 from tests.testing.migration.tool_stories import Tool, error_names
 from tests.testing.migration.twins import AUTHORIZER, QUICK, TIMEOUT_S, ask
@@ -288,3 +290,17 @@ def test_an_election_that_the_controller_skips_is_an_error(m, tool):
     assert (tool.send(*election), leader_at(m.broker(1))) == (["UNKNOWN_SERVER_ERROR"], 1)
     m.zookeeper.set("/controller_epoch", epoch)
     assert (tool.send(*election), leader_at(m.broker(1))) == ([], 2)
+
+
+@pytest.mark.integration
+def test_leaders_look_only_at_changed_partitions_in_dual_write(tmp_path, monkeypatch):
+    partitions, topics = 200, 10
+    with testing.kafka_migration(tmp_path, simulated=True, topics={"large": partitions}, **QUICK) as m:
+        m.advance("dual-write")
+        looks = Mock(wraps=simulated_leaders._follows)
+        monkeypatch.setattr(simulated_leaders, "_follows", looks)
+        for number in range(topics):
+            before = looks.call_count
+            assert error_names(ask(m.broker(1).address, *new_topic(f"new-{number}", 1, 2))) == []
+            eventually(lambda before=before: looks.call_count > before, "the leader has looked at the topic")
+        assert looks.call_count < topics * partitions / 2
