@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from pykraft.broker.storage.committed import count_committed
+from pykraft.broker.storage.committed import count_committed, last_committed_batch
 from pykraft.broker.storage.compaction import due_offset
 from pykraft.broker.storage.compression import Compression, compress
 from pykraft.broker.storage.log_validator import LogConfig
@@ -43,6 +43,22 @@ def test_a_search_by_time_does_not_read_the_earlier_batches_again():
     assert cost(200) == cost(20)
 
 
+def test_a_count_and_the_last_batch_do_not_read_the_earlier_batches_again():
+    def cost(batches):
+        log = log_of(*range(batches))
+        assert count_committed(log) == batches
+        return steps_of(lambda: (count_committed(log, 3), last_committed_batch(log)))
+
+    assert cost(200) == cost(20)
+
+
+def test_a_count_after_compaction_forgets_the_earlier_sums():
+    log = appended(log_of(), batch(0, 0, 1), batch(0, 0, 2), batch(0, 0, 3), batch(0, 0, 4))
+    assert count_committed(log) == 10
+    log.replace_before(3, [*log.batches(1, 3)], [3])
+    assert count_committed(log) == 9
+
+
 def check_reads(log, batches, rng):
     offset, end = sorted(rng.randint(log.start_offset, log.end_offset) for _ in range(2))
     wanted = [each for each in batches if offset < read_header(each).next_offset <= end]
@@ -54,6 +70,8 @@ def check_reads(log, batches, rng):
         assert log.readable_bytes(offset, end, limit) == len(expected)
     records = [one for each in batches for one in decode_records(each) if one.offset >= log.start_offset]
     assert (list(log.records()), log.size_bytes) == (records, sum(map(len, batches)))
+    assert count_committed(log, offset) == sum(each.offset >= offset for each in records)
+    assert last_committed_batch(log) == (batches[-1] if records else None)
     assert log.find_timestamp(5) == next((each for each in records if each.timestamp_ms >= 5), None)
     assert all(log.find_copy(each, read_header(each).next_offset) is each for each in batches)
 
@@ -191,6 +209,7 @@ def test_count_committed_includes_only_committed_and_non_transactional_records()
         sum(at >= each for at in visible) for each in range(16)
     ]
     assert count_committed(log) == 5
+    assert read_header(last_committed_batch(log)).base_offset == visible[-1]
     log.delete_before(2)
     assert count_committed(log) == 4
 

@@ -33,7 +33,24 @@ def count_committed(log: SimulatedLog, offset: int = 0) -> int:
     offset = max(offset, log.start_offset)
     if offset >= log.last_stable_offset:
         return 0
-    return sum(
+    batches: Iterator[tuple[BatchHeader, bytes]] = committed_batches(log, offset)
+    later = 0
+    if next(log.aborted_transactions(offset, log.size_bytes), None) is None:
+        # Only the first batch can count in part, and the log knows the sum of the others.
+        if (first := next(batches, None)) is None:
+            return 0
+        batches, later = iter([first]), log.count_records(first[0].next_offset, log.last_stable_offset)
+    return later + sum(
         header.record_count if header.base_offset >= offset else sum(r.offset >= offset for r in decode_records(batch))
-        for header, batch in committed_batches(log, offset)
+        for header, batch in batches
     )
+
+
+def last_committed_batch(log: SimulatedLog) -> bytes | None:
+    """Return the last batch with a record that a read_committed consumer would read. The search begins at the end."""
+    offset, distance = log.last_stable_offset, 1
+    while offset > log.start_offset:
+        offset, distance = max(log.start_offset, offset - distance), 2 * distance
+        if found := [batch for header, batch in committed_batches(log, offset) if header.record_count]:
+            return found[-1]
+    return None

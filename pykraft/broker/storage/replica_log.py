@@ -58,6 +58,8 @@ class SimulatedLog:
         """The byte position of each batch and of the log's end. Only differences matter: the first need not be 0."""
         self._max_timestamps = array("q")
         """For the first batches, the largest timestamp up to each. A search by time adds those that are missing."""
+        self._record_counts = array("q", [0])
+        """Like `_positions` for the first batches, but in records without markers. A count adds the missing ones."""
         self._epochs: list[EpochStart] = []
 
     # -- reading -------------------------------------------------------------------------------------------------
@@ -152,6 +154,13 @@ class SimulatedLog:
             known.append(max(known[-1], timestamp_ms) if known else timestamp_ms)
         return known
 
+    def count_records(self, offset: int, end_offset: int) -> int:
+        """Return the number of records in `batches(offset, end_offset)`, without transaction markers."""
+        known = self._record_counts
+        for header in map(read_header, self._batches[len(known) - 1 :]):
+            known.append(known[-1] + (0 if header.is_control else header.record_count))
+        return known[self._index(end_offset)] - known[self._index(offset)]
+
     def epoch_at(self, offset: int) -> int:
         """Return the leader epoch of an offset, -1 if it is unknown."""
         return next((each.epoch for each in reversed(self._epochs) if each.offset <= offset), -1)
@@ -197,6 +206,7 @@ class SimulatedLog:
         kept = self._index(end_offset)
         self._grow(self._positions[kept] - self._positions[-1])
         del self._batches[kept:], self._next_offsets[kept:], self._positions[kept + 1 :], self._max_timestamps[kept:]
+        del self._record_counts[kept + 1 :]
         self.start_offset = min(self.start_offset, end_offset)
         self.end_offset = self._next_offsets[-1] if self._batches else self.start_offset
         self.high_watermark = min(self.high_watermark, self.end_offset)
@@ -230,6 +240,7 @@ class SimulatedLog:
                 self._next_offsets[:removed],
                 self._positions[:removed],
                 self._max_timestamps[:],
+                self._record_counts[: min(removed, len(self._record_counts) - 1)],
             )
             self.segments.replace(0, self.segments.index(offset) if self._batches else len(self.segments.all))
             self.producers.transactions.delete_before(offset)
@@ -253,7 +264,7 @@ class SimulatedLog:
         self._grow(self._positions[0] - first_position)
         self._batches[:replaced], self._next_offsets[:replaced] = batches, array("q", next_offsets)
         self._positions[: replaced + 1] = array("q", accumulate(map(len, batches), initial=first_position))
-        del self._max_timestamps[:]
+        del self._max_timestamps[:], self._record_counts[1:]
 
     def _grow(self, size: int) -> None:
         self.size_bytes += size

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -11,7 +10,7 @@ from typing import Final
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.groups.shard import AnyGroup
 from pykraft.broker.replication.partition import SimulatedPartition
-from pykraft.broker.storage.committed import committed_batches, count_committed
+from pykraft.broker.storage.committed import count_committed, last_committed_batch
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.chaos.causes import Cause
@@ -134,7 +133,7 @@ def _partition(found: Found, leader: SimulatedPartition | None, with_record: boo
 def _last_record(log: SimulatedLog) -> RecordView | None:
     """Return the last committed record, unless it is unreadable."""
     with suppress(ApiError):
-        for _, batch in deque((each for each in committed_batches(log, log.start_offset) if each[0].record_count), 1):
+        if (batch := last_committed_batch(log)) is not None:
             record = decode_records(batch)[-1]
             key, value = (each and each[: SHOWN_BYTES_MAX + 1] for each in (record.key, record.value))
             return RecordView(record.offset, key, value)
