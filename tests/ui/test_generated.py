@@ -13,7 +13,10 @@ from msgspec.structs import replace
 
 from pykraft.common.address import HostPort
 from pykraft.journal.request import is_at_broker
+from pykraft.protocol.errors import error_name
 from pykraft.protocol.frame import encode_request
+from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
+from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.testing import cluster, kafka_migration
 from pykraft.transport import BlockingConnection, FrameError
 from pykraft.ui.conversation_page import ConversationPage
@@ -236,6 +239,21 @@ def test_the_migration_tab_agrees_with_the_status_and_offers_exact_rules(seed, o
             try_rule(m.controller, request, text, {})
 
 
+def test_a_rule_is_judged_by_its_own_topic_of_a_fetch():
+    """A follower's Fetch also has partitions whose offsets a second cluster lacks, and topics that it lacks."""
+    topics = [
+        FetchTopic(topic=name, partitions=[FetchPartition(partition=0, fetch_offset=9)]) for name in ("t", "missing")
+    ]
+    header = RequestHeaderData(request_api_key=1, request_api_version=12, correlation_id=1, client_id="follower")
+    with new_cluster() as c:
+        set_up(c)
+        rule = c.on("Fetch", client_id="follower", topic="missing", error="UNKNOWN_LEADER_EPOCH")
+        send_frame(c.broker(1).address, encode_request(header, FetchRequestData(topics=topics, max_wait_ms=0)))
+        rule.wait(timeout_s=60)
+        [hit] = rule.requests
+        assert (outcome(hit), fetch_error(c, hit, rule.match)) == ("OFFSET_OUT_OF_RANGE", "UNKNOWN_LEADER_EPOCH")
+
+
 def outcome(request):
     return request.errors[0] if request.answer is not None else "no response"
 
@@ -279,10 +297,26 @@ def try_rule(c, request, text, topic_names):
         send_frame(c.controllers[node_id].address, request.sent.frame)
     rule.wait(timeout_s=60)
     [hit] = rule.requests
-    assert (hit.api, hit.broker, outcome(hit)) == (request.api, request.broker, outcome(request)), text
+    found = outcome(hit)
+    if hit.api == "Fetch" and hit.answer is not None and rule.match.topic is not None:
+        found = fetch_error(c, hit, rule.match)
+    assert (hit.api, hit.broker, found) == (request.api, request.broker, outcome(request)), text
     assert is_at_broker(hit) == is_at_broker(request), text
     assert hit.client_id == request.client_id or not is_at_broker(request), text
     rule.remove()
+
+
+def fetch_error(c, request, match):
+    """Return the error of a rule's topic and partition. The others of a recorded Fetch can fail in another cluster."""
+    names = c.read(lambda image: {key: each.name for key, each in image.topics_by_id.items()})
+    [error] = {
+        error_name(each.error_code)
+        for topic in request.response.responses
+        if (topic.topic or names[topic.topic_id]) == match.topic
+        for each in topic.partitions
+        if match.partition in (None, each.partition_index)
+    }
+    return error
 
 
 def with_names(request, topic_names, **header):
