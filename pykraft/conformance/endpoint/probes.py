@@ -102,13 +102,22 @@ def probe_coordinators(client: Client, target: Target, groups: Collection[str]) 
             target.switched_off |= dict.fromkeys(keys, f"FindCoordinator keeps getting {problem}")
             target.denied |= {APIS[api_key].group for api_key in keys}
             continue
-        errors = error_names(client.query(key, **fields) if key in client.versions else coordinator)
+        errors = error_names(_once_loaded(client, key, fields) if key in client.versions else coordinator)
         # Kafka 3 lists the APIs of KIP-848 but responds with UNSUPPORTED_VERSION, which is no denial.
         for code in (code for code in (ErrorCode.UNSUPPORTED_VERSION, *_DENIALS) if code.name in errors):
             probed_key = key if key in client.versions else K.FIND_COORDINATOR
             target.switched_off |= dict.fromkeys(keys, f"{api_name(probed_key)} gets {code.name}")
             if code in _DENIALS:
                 target.denied |= {APIS[api_key].group for api_key in keys}
+
+
+def _once_loaded(client: Client, key: ApiKey, fields: FieldValues) -> ApiMessage | None:
+    """Return the response of a coordinator, which gets as long to load its state as it has got to be found."""
+    for _ in range(_COORDINATOR_ATTEMPTS):
+        client.endpoint.timed_out.discard(api_name(key))
+        if TRANSIENT.isdisjoint(error_names(response := client.query(key, **fields))):
+            break
+    return response
 
 
 def _find_coordinator(

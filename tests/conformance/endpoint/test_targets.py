@@ -135,3 +135,20 @@ def test_the_groups_of_an_unavailable_coordinator_are_not_compared_and_do_not_pa
         code, report = run(tmp_path, target.bootstrap_servers, *SHORT, "--case", "E-GRP", "--timeout", "3")
     reasons = {each.api: each.reason for each in report.coverage}
     assert (code, reasons["JoinGroup"]) == (2, f"FindCoordinator keeps getting {fault.get('error', 'no response')}")
+
+
+@pytest.mark.parametrize(
+    ("api", "error"),
+    [("FindCoordinator", "COORDINATOR_NOT_AVAILABLE"), ("InitProducerId", "COORDINATOR_LOAD_IN_PROGRESS")],
+)
+def test_a_coordinator_may_need_longer_than_the_timeout_for_its_start(tmp_path, api, error):
+    timeout_s, first_ms = 5, []
+
+    def is_loading(request):
+        first_ms[:] = first_ms or [request.time_ms]
+        return request.time_ms - first_ms[0] < 2.3 * timeout_s * 1000
+
+    with cluster(1) as target:
+        target.on(api, when=is_loading, error=error, times=None)
+        code, report = run(tmp_path, target.bootstrap_servers, *QUICK, "--case", "E-TXN", "--timeout", str(timeout_s))
+    assert (code, report.causes) == (0, [])
