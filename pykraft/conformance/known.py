@@ -18,7 +18,7 @@ from typing import Final, Self
 from pykraft.common.formats import check_format_version
 from pykraft.common.user_files import UserFileError, read_text
 from pykraft.common.wording import listed
-from pykraft.conformance.report import Result, Target, Verdict, outcome
+from pykraft.conformance.report import START, Result, Target, Verdict, outcome
 from pykraft.conformance.rows import rows_of
 
 KNOWN: Final = Path(__file__).with_name("known")
@@ -96,7 +96,8 @@ class KnownFailures:
                 note = result.reason or outcome(result)
                 notes[result.id] = " ".join(note.splitlines())
         lines = [f"{id_}  # {note}" if note else id_ for id_, note in sorted(notes.items())]
-        ran = self.ran - {result.id for result in results if _lacks_api(result)} | tested
+        unbegun = {result.id for result in results if result.step == START}  # Nobody knows whether they lack an API.
+        ran = self.ran - {result.id for result in results if _lacks_api(result)} | tested - unbegun
         for _, ids in groupby(sorted(ran), key=lambda id_: id_.rpartition("-")[0]):
             lines += (f"{RAN} {line}" for line in textwrap.wrap(" ".join(ids), 100, break_on_hyphens=False))
         path.write_text("\n".join([f"{HEADER} {FORMAT}", *lines, ""]), "utf-8")

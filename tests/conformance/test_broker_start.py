@@ -171,6 +171,14 @@ async def test_neither_a_known_failure_nor_a_should_case_hides_a_failed_start(tm
     assert (code, [case.verdict for case in report.cases]) == (1, ["known", "warn", "fail", "skip"])
 
 
+def test_a_case_that_a_failed_start_kept_from_running_may_lack_an_api_once_the_broker_starts(tmp_path):
+    options = "--release", "3.9", "--case", "B-HB-05", "--case", "B-APP-01", "--known-failures", tmp_path / "known.txt"
+    run_command("conformance", "broker", *options, "--rewrite-known", "--", *PROGRAM, "other-broker-id")
+    done = run_command("conformance", "broker", *options, "--json", "--", *PROGRAM)
+    assert "B-APP-01  # " in (tmp_path / "known.txt").read_text()
+    assert [case["verdict"] for case in done.documents()[0]["cases"]] == ["warn", "skip"]
+
+
 @pytest.mark.parametrize(
     ("mutant", "step", "words"),
     [
