@@ -18,6 +18,8 @@ from pykraft.ui.site import document, policy_hash, style
 LINK: Final = "?page=clients"
 FINDINGS_MAX: Final = 50
 LAGS_MAX: Final = 6
+NAME_MAX: Final = 60
+"""A longer name of a group or a partition is shown without its middle."""
 WIDTH_PERCENT_MIN: Final = 0.4
 _TICKS_S: Final = (1, 2, 5, 10, 30, 60, 300, 1800, 7200, 86_400)
 
@@ -83,14 +85,17 @@ def _checks(view: ClientsView) -> Iterator[Element]:
 
 def _table(titles: Sequence[str], rows: Iterable[Sequence[Node]]) -> Element:
     head = e("thead", e("tr", *(e("th", each, scope="col") for each in titles)))
-    body = e(
-        "tbody",
-        *(
-            e("tr", *(e("td", e("bdi", cell), title=cell if isinstance(cell, str) and cell else None) for cell in row))
-            for row in rows
-        ),
-    )
+    body = e("tbody", *(e("tr", _name_cell(str(name)), *map(_cell, others)) for name, *others in rows))
     return e("div", e("table", head, body, class_="list"), class_="wide")
+
+
+def _cell(content: Node) -> Element:
+    return e("td", e("bdi", content), title=content if isinstance(content, str) and content else None)
+
+
+def _name_cell(name: str) -> Element:
+    half = NAME_MAX // 2
+    return e("td", e("bdi", name if len(name) <= NAME_MAX else f"{name[:half]}…{name[-half:]}"), title=name)
 
 
 def _groups(view: ClientsView) -> Iterator[Element]:

@@ -108,3 +108,5 @@ def test_long_names_keep_their_partition_and_leave_the_rows_low_on_a_phone(c, pa
     long = cells(page, f"{name}-0")
     assert long.first.evaluate("(cell) => cell.scrollWidth <= cell.clientWidth")
     expect(long.nth(1)).to_be_in_viewport()
+    c.create_topic("x" * 200, assignments=[[1]])
+    expect(page.get_by_title(f"{'x' * 200}-0")).to_have_text(f"{'x' * 30}…{'x' * 28}-0")
