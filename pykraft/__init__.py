@@ -20,22 +20,22 @@ __all__ = [
 ]
 
 if TYPE_CHECKING:
-    from pykraft.image.metadata_image import MetadataImage
-    from pykraft.log.errors import LogError
-    from pykraft.log_tools.reader import LogRecord
-    from pykraft.log_tools.recorded import RecordedLog, open_log
+    from pykraft.core.image.metadata_image import MetadataImage
+    from pykraft.core.log.errors import LogError
     from pykraft.protocol.errors import ProtocolError
     from pykraft.protocol.frame import Frame, decode_frame
+    from pykraft.toolkit.log.files.reader import LogRecord
+    from pykraft.toolkit.log.recorded import RecordedLog, open_log
 else:
     _MODULES = {
         "Frame": "pykraft.protocol.frame",
-        "LogError": "pykraft.log.errors",
-        "LogRecord": "pykraft.log_tools.recorded",
-        "MetadataImage": "pykraft.image.metadata_image",
+        "LogError": "pykraft.core.log.errors",
+        "LogRecord": "pykraft.toolkit.log.recorded",
+        "MetadataImage": "pykraft.core.image.metadata_image",
         "ProtocolError": "pykraft.protocol.errors",
-        "RecordedLog": "pykraft.log_tools.recorded",
+        "RecordedLog": "pykraft.toolkit.log.recorded",
         "decode_frame": "pykraft.protocol.frame",
-        "open_log": "pykraft.log_tools.recorded",
+        "open_log": "pykraft.toolkit.log.recorded",
     }
 
     def __getattr__(name):

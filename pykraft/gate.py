@@ -66,9 +66,9 @@ class Interceptor(Protocol):
 
     - a `pykraft.transport.KafkaRequest`, whose response is a frame
     - one of the classes in `pykraft.zookeeper.gated_port`, whose response is the ZooKeeper client's result
-    - a `pykraft.log.disk.DiskOperation`, without response; an interceptor may raise OSError
-    - a `pykraft.raft.events.LogFlushed`, without response: the flushed records are about to be committed
-    - one of `pykraft.migration.events`, without response: the migration driver is about to handle it
+    - a `pykraft.core.log.disk.DiskOperation`, without response; an interceptor may raise OSError
+    - a `pykraft.core.raft.events.LogFlushed`, without response: the flushed records are about to be committed
+    - one of `pykraft.core.migration.events`, without response: the migration driver is about to handle it
     """
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any: ...

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 TIERS = ("fast", "integration", "oracle", "kafka")
 RUN_ORDER = ("fast", "integration", "kafka", "oracle")
 """The order in which the tiers run. The short oracle tests keep the workers busy until the last cluster has stopped."""
-NEED_ALL_PACKAGES = [Path(__file__).parent / each for each in ("ui", "docs/test_site.py")]
+NEED_ALL_PACKAGES = [Path(__file__).parent / each for each in ("toolkit/ui", "docs/test_site.py")]
 """Test paths that import packages which `tools/setup fast` leaves out. They belong to the tier `integration`."""
 YOUNG_OBJECTS_MAX = 20_000
 """The number of new objects after which the garbage collector runs. Python's default makes it run far more often."""
@@ -60,9 +60,8 @@ def tier_of(item: pytest.Item) -> str:
 def tier_of_file(path: Path) -> str | None:
     """Return the tier that all tests of a file get from its path, or None."""
     directories = path.relative_to(Path(__file__).parent).parts[:-1]
-    is_frozen = path.parent.name == "frozen"  # Users' tests have none of our marks.
     by_directory = next((tier for tier in ("kafka", "oracle") if tier in directories), None)
-    return by_directory or ("integration" if is_frozen or any(map(path.is_relative_to, NEED_ALL_PACKAGES)) else None)
+    return by_directory or ("integration" if any(map(path.is_relative_to, NEED_ALL_PACKAGES)) else None)
 
 
 def sequence_of(item: pytest.Item) -> str:

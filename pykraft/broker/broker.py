@@ -30,12 +30,12 @@ from pykraft.broker.switch_interval import short_switch_interval
 from pykraft.common import real_time
 from pykraft.common.descriptors import require_descriptors
 from pykraft.common.polling import is_true, wait_cancellably
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.faults.errors import FaultError
 from pykraft.faults.mistakes import Explained
 from pykraft.faults.requests import api_key
 from pykraft.gate import Gate
-from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.message import Message

@@ -18,9 +18,9 @@ from pykraft.broker.rate import Rate
 from pykraft.broker.settings import number
 from pykraft.common import real_time
 from pykraft.common.java.numbers import to_integer
-from pykraft.controller.mutation_quotas import quota_entities
-from pykraft.controller.quotas import CLIENT_ID, USER
-from pykraft.controller.result import Requester
+from pykraft.core.controller.mutation_quotas import quota_entities
+from pykraft.core.controller.quotas import CLIENT_ID, USER
+from pykraft.core.controller.result import Requester
 from pykraft.protocol.api import ApiKey
 
 T = TypeVar("T")

@@ -24,9 +24,9 @@ from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.replication.replica_reports import alter_isrs
 from pykraft.broker.settings import broker_config, with_layout
 from pykraft.broker.state import BrokerState, known_release
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_version import KRAFT_VERSION
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_version import KRAFT_VERSION
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

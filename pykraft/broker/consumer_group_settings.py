@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.values import split_list
-from pykraft.controller.configs.kafka_checks import out_of_range
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.releases import Release
+from pykraft.core.controller.configs.kafka_checks import out_of_range
+from pykraft.core.controller.configs.release_definitions import broker_definitions
+from pykraft.core.controller.releases import Release
 
 PROTOCOLS: Final = "group.coordinator.rebalance.protocols"
 _PREFIX: Final = "group.consumer."

@@ -15,14 +15,14 @@ from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
 from pykraft.broker.wakeup import Wakeup
-from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorizer
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.effective import broker_configs
-from pykraft.controller.errors import ApiError, default_error
-from pykraft.controller.result import Requester
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorizer
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.effective import broker_configs
+from pykraft.core.controller.errors import ApiError, default_error
+from pykraft.core.controller.result import Requester
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request

@@ -16,12 +16,12 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.listeners import parse_listeners, parse_protocol_map
 from pykraft.config.values import ConfigValueError, at_least
-from pykraft.controller.configs.broker_definitions import LISTENER_PREFIX, dynamic_config_problem
-from pykraft.controller.configs.controller_config import parse_host_counts
-from pykraft.controller.configs.cordoned import CORDONED_LOG_DIRS
-from pykraft.controller.configs.kafka_checks import invalid_values
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.releases import Release
+from pykraft.core.controller.configs.broker_definitions import LISTENER_PREFIX, dynamic_config_problem
+from pykraft.core.controller.configs.controller_config import parse_host_counts
+from pykraft.core.controller.configs.cordoned import CORDONED_LOG_DIRS
+from pykraft.core.controller.configs.kafka_checks import invalid_values
+from pykraft.core.controller.configs.release_definitions import broker_definitions
+from pykraft.core.controller.releases import Release
 
 _MIB: Final = 1 << 20
 _PER_IP: Final = "max.connections.per.ip"

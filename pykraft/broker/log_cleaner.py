@@ -20,10 +20,10 @@ from pykraft.broker.storage.compaction import compact, due_offset
 from pykraft.broker.storage.retention import retained_offset
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.config.values import is_enabled
-from pykraft.controller.configs.effective import broker_configs
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType, TopicPartition
+from pykraft.core.controller.configs.effective import broker_configs
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType, TopicPartition
 
 INTERVAL_MS_MIN: Final = 10
 """The shortest time between two checks of all logs; Kafka's cleaner accepts 0."""

@@ -17,10 +17,10 @@ from pykraft.common.address import HostPort
 from pykraft.common.spelling import nearest, unit_note
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
-from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
-from pykraft.controller.configs.kafka_checks import invalid_values, out_of_range
-from pykraft.controller.releases import DEFAULT_RELEASE, Release
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
+from pykraft.core.controller.configs.controller_config import SETTINGS, ControllerConfig
+from pykraft.core.controller.configs.kafka_checks import invalid_values, out_of_range
+from pykraft.core.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.security import support
 from pykraft.security.settings import LOGIN_FILE
 

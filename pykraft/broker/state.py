@@ -13,12 +13,12 @@ from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.common.address import HostPort
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.detached import detached
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import Endpoint, PartitionRegistration
 from pykraft.errors import PykraftError
 from pykraft.faults.requests import api_key
-from pykraft.image.detached import detached
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import Endpoint, PartitionRegistration
 from pykraft.protocol.api import ApiKey, releases
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState

@@ -15,7 +15,7 @@ from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import part
 from pykraft.broker.settings import number
 from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import (
     CreatableTopic,

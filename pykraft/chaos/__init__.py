@@ -1,6 +1,6 @@
 """Defines cluster faults and fault schedules, and decides whether an application has survived a schedule.
 
-`pykraft.testing.chaos` carries the faults out and drives a run. The data takes this way:
+`pykraft.testing.clusters.chaos` carries the faults out and drives a run. The data takes this way:
 
 1. Plan. A class in `faults` is the only definition of a fault by name. A `schedule` times the faults; `seeded` draws
    one at random, and `recorded` derives one from a metadata log.

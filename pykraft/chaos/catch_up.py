@@ -30,7 +30,7 @@ from pykraft.chaos.consumers import Behind, Bounds, PartitionName
 from pykraft.chaos.evidence import Doubt, Evidence
 from pykraft.chaos.ledger import Ledger
 from pykraft.chaos.service import Service
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 
 RESUME_S: Final = 5.0
 """How long to wait for a silent producer to resume after the faults. If it had no failure, it may simply be done."""

@@ -13,7 +13,7 @@ from statistics import median_high, median_low
 from typing import Final, NamedTuple
 
 from pykraft.chaos.evidence import Doubt, Evidence
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 
 STEPS_KEPT_MAX: Final = 64
 TIMES_KEPT_MAX: Final = 100_000

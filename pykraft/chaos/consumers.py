@@ -13,8 +13,8 @@ from pykraft.chaos.evidence import Evidence
 from pykraft.chaos.harms import NEW_ASSIGNMENT, Harm
 from pykraft.chaos.markers import transaction_of
 from pykraft.chaos.ranges import Ranges
-from pykraft.image.model import TopicPartition
-from pykraft.log.batch import BatchHeader
+from pykraft.core.image.model import TopicPartition
+from pykraft.core.log.batch import BatchHeader
 from pykraft.protocol.errors import ErrorCode
 
 PartitionName: TypeAlias = tuple[str, int]

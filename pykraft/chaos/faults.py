@@ -1,8 +1,8 @@
 """Defines the named faults that can be injected into a cluster. Does no IO.
 
 Each fault is defined once, as a class. `Cluster.inject`, the HTTP routes, `pykraft faults inject`, schedules and the
-manual all take its name, options and description from that class. `pykraft.testing.chaos.effects` carries the faults
-out.
+manual all take its name, options and description from that class. `pykraft.testing.clusters.chaos.effects` carries the
+faults out.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from pykraft.chaos.harms import (
     Impairment,
     NoEffect,
 )
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_version import UnknownMetadataVersionError
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.kinds import ON
 from pykraft.faults.plan import rules_for_validation
 from pykraft.faults.requests import api_key
-from pykraft.image.metadata_version import UnknownMetadataVersionError
 
 SECONDS_MAX: Final = 86_400.0
 TEXT_OPTIONS: Final = ("topic", "group", "release", "rack", "transactional_id")

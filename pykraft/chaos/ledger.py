@@ -16,7 +16,7 @@ from pykraft.chaos.producers import Producers
 from pykraft.chaos.topic_writes import TopicWrites
 from pykraft.chaos.transactions import Transactions
 from pykraft.chaos.writes import PartitionWrites
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 
 
 class Occasion(Enum):

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from pykraft.broker.storage.record_batch import decode_records, read_marker
 from pykraft.chaos.ranges import Ranges
-from pykraft.log.batch import TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
+from pykraft.core.log.batch import TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
 
 
 class _Marker(NamedTuple):

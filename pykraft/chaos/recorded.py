@@ -15,15 +15,15 @@ from typing import Any, Final
 
 from pykraft.chaos.faults import SECONDS_MAX, fault_named
 from pykraft.chaos.schedule import STEPS_MAX, Schedule, Step
-from pykraft.controller.secrets import is_secret_config
+from pykraft.core.controller.secrets import is_secret_config
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, ResourceType
 from pykraft.faults.errors import FaultError
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, ResourceType
-from pykraft.log_tools.changes import is_unclean
-from pykraft.log_tools.playback import Playback
-from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.toolkit.log.files.reader import Progress, StoredLog
+from pykraft.toolkit.log.timeline.changes import is_unclean
+from pykraft.toolkit.log.timeline.playback import Playback
+from pykraft.toolkit.log.timeline.points import Window
 
 GAP_S: Final = 10.0
 """The default limit to which a quiet period between two recorded events is shortened."""

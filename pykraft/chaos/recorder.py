@@ -25,9 +25,9 @@ from pykraft.chaos.starts import Starts
 from pykraft.chaos.writes import Attempt, BatchSequence, PartitionWrites
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import TopicPartition
-from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.model import TopicPartition
+from pykraft.core.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.protocol.frame import decode_request, decode_request_header, decode_response

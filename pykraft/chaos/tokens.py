@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 
 AS_NUMBER: Final = b"{id}"
 AS_UUID: Final = b"{uuid}"

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from pykraft.chaos.evidence import Evidence
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.errors import ErrorCode
 
 _ADVICE: Final = (

@@ -11,8 +11,8 @@ from typing import Final, NamedTuple, Protocol, Self
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.chaos.markers import Markers, is_whole, transaction_of
 from pykraft.chaos.ranges import Ranges
-from pykraft.controller.errors import ApiError
-from pykraft.log.batch import DELETE_HORIZON_ATTRIBUTE, LOG_APPEND_TIME_ATTRIBUTE, read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log.batch import DELETE_HORIZON_ATTRIBUTE, LOG_APPEND_TIME_ATTRIBUTE, read_header
 
 QUEUED_S_MAX: Final = 300.0
 """A record timestamp older than this is taken as event time, not as the time at which the producer got the record."""

@@ -6,8 +6,8 @@ import argparse
 from collections.abc import Iterator
 from pathlib import Path
 
-from pykraft.cli.common import Parser
 from pykraft.cli.log.common import log_path
+from pykraft.cli.shared.common import Parser
 from pykraft.errors import require_extra
 
 

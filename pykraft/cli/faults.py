@@ -12,8 +12,8 @@ from urllib.parse import urlencode
 
 from pykraft.chaos.faults import FAULTS, TEXT_OPTIONS, fault_named, option_meanings, summary
 from pykraft.chaos.faults import kind_named as fault_kind_named
-from pykraft.cli.common import DONE, UsageError, add_commands, host_port, json_option
 from pykraft.cli.controller import read_token
+from pykraft.cli.shared.common import DONE, UsageError, add_commands, host_port, json_option
 from pykraft.client.control import send
 from pykraft.common.terminal import one_line
 from pykraft.faults.kinds import KINDS, Form, RuleOption, kind_named, options_from_text

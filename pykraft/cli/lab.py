@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
-from pykraft.cli.common import (
+from pykraft.cli.shared.common import (
     CANNOT_RUN,
     CHECK_FAILED,
     DONE,
@@ -24,7 +24,7 @@ from pykraft.cli.common import (
     say,
     table,
 )
-from pykraft.cli.termination import terminated_as_interrupted
+from pykraft.cli.shared.termination import terminated_as_interrupted
 from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
@@ -33,8 +33,8 @@ from pykraft.lab.launcher.jar import write_launcher
 from pykraft.lab.prepare import prepare_all
 from pykraft.lab.quorum import PYKRAFT
 from pykraft.lab.security import PROTOCOLS
-from pykraft.lab.view import View, make_view
-from pykraft.rehearsal.lab_migration import LabMigration, Settings
+from pykraft.rehearsal.lab_migrate.lab_migration import LabMigration, Settings
+from pykraft.rehearsal.lab_migrate.view import View, make_view
 
 KAFKA: Final = "kafka"
 SUBCOMMANDS: Final = {

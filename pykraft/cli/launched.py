@@ -29,13 +29,13 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.cli import controller
-from pykraft.cli.common import UsageError, run, set_up_logging
-from pykraft.cli.controller_settings import configure
+from pykraft.cli.controller.settings import configure
 from pykraft.cli.main import parse
+from pykraft.cli.shared.common import UsageError, run, set_up_logging
 from pykraft.common import collector
 from pykraft.config.properties import LATIN_1, Properties
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.log_lines import kafka_logger
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.log_lines import kafka_logger
 from pykraft.lab.downloads import version_of_build
 from pykraft.security.settings import JVM_PROPERTIES
 from pykraft.server.kafka_defaults import as_kafka_server

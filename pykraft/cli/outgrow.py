@@ -6,8 +6,8 @@ import argparse
 import json
 from typing import Final
 
-from pykraft.cli.cluster_common import addresses, node_ids
-from pykraft.cli.common import (
+from pykraft.cli.shared.cluster_common import addresses, node_ids
+from pykraft.cli.shared.common import (
     CHECK_FAILED,
     DONE,
     UsageError,

@@ -11,8 +11,8 @@ import sys
 from collections.abc import Callable
 from typing import Any, Final, NoReturn, TypeVar
 
-from pykraft.cli.common import CANNOT_RUN, DONE, add_commands
-from pykraft.cli.pipes import only_prints
+from pykraft.cli.shared.common import CANNOT_RUN, DONE, add_commands
+from pykraft.cli.shared.pipes import only_prints
 from pykraft.common.documents import DocumentError, decode_json
 from pykraft.common.user_files import MIB, read_lines, size_text
 from pykraft.errors import PykraftError

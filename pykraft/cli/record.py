@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.common import (
+from pykraft.cli.shared.common import (
     DONE,
     UsageError,
     client_security,
@@ -21,7 +21,7 @@ from pykraft.cli.common import (
     json_option,
     set_up_logging,
 )
-from pykraft.cli.signals import until_signal
+from pykraft.cli.shared.signals import until_signal
 from pykraft.common.address import HostPort
 from pykraft.faults.plan import planned_rules
 from pykraft.faults.requests import RequestFaults
@@ -31,7 +31,7 @@ from pykraft.journal.file import JournalFile
 from pykraft.journal.journal import Journal, Sink
 from pykraft.journal.request import Request
 from pykraft.server.events import LineWriter
-from pykraft.server.proxy.relay import Route, run_proxy
+from pykraft.toolkit.proxy.relay import Route, run_proxy
 
 LINES_QUEUED_MAX: Final = 10_000
 

@@ -8,10 +8,10 @@ import logging
 import sys
 from typing import Final
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, add_subcommands, json_option, table
-from pykraft.cli.wrapping import wrapped
-from pykraft.scenarios.cluster import scenario_cluster
-from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, add_subcommands, json_option, table
+from pykraft.cli.shared.wrapping import wrapped
+from pykraft.rehearsal.scenarios.cluster import scenario_cluster
+from pykraft.rehearsal.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
 
 SUBCOMMANDS: Final = {
     "list": ("scenario:add_list", "list the scenarios"),

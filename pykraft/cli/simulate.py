@@ -6,7 +6,7 @@ import argparse
 import json
 from typing import Final
 
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, json_option
 from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
 from pykraft.simulator.seeds import SCENARIOS, play_all

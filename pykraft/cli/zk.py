@@ -10,17 +10,28 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from pykraft.cli.argument_types import seconds
-from pykraft.cli.cluster_common import check_security_files, image_options, image_reader, zookeeper, zookeeper_option
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, add_commands, in_trio, json_option, say
-from pykraft.cli.pipes import only_prints
+from pykraft.cli.shared.argument_types import seconds
+from pykraft.cli.shared.cluster_common import (
+    check_security_files,
+    image_options,
+    image_reader,
+    zookeeper,
+    zookeeper_option,
+)
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, add_commands, in_trio, json_option, say
+from pykraft.cli.shared.pipes import only_prints
 from pykraft.common.terminal import one_line
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.migration.operations import ZkOperation
-from pykraft.migration.passwords import password_encoder
-from pykraft.migration.znode_secrets import without_secrets, znode_text
-from pykraft.migration_tools.read_progress import ReportingPort
-from pykraft.migration_tools.zk_comparison import Compare, UnknownSecrets, missing_operations, overwritten_values
+from pykraft.core.migration.operations import ZkOperation
+from pykraft.core.migration.passwords import password_encoder
+from pykraft.core.migration.znode_secrets import without_secrets, znode_text
+from pykraft.toolkit.migration.comparison.zk_comparison import (
+    Compare,
+    UnknownSecrets,
+    missing_operations,
+    overwritten_values,
+)
+from pykraft.toolkit.migration.progress.read_progress import ReportingPort
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
 from pykraft.zookeeper.errors import ZkCode

@@ -17,9 +17,10 @@ from msgspec.structs import replace
 
 from pykraft.client.metadata_log import read_image
 from pykraft.client.quorum import CONTROLLERS, NodeRequestError, connected_to_leader
-from pykraft.controller.registration import static_quorum_brokers
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.core.controller.registration import static_quorum_brokers
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import FEATURE_NAME
+from pykraft.core.raft.requests import describe_quorum
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages import add_raft_voter_request
@@ -29,7 +30,6 @@ from pykraft.protocol.messages.describe_cluster_response import DescribeClusterR
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData, PartitionData, ReplicaState
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
 from pykraft.protocol.uuids import ZERO_UUID, uuid_to_text
-from pykraft.raft.requests import describe_quorum
 from pykraft.security.client import ClientSecurity
 
 _ENDPOINT_TYPE_SINCE: Final = 1

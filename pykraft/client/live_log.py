@@ -17,7 +17,7 @@ from pykraft.client.log_copy import LogCopy
 from pykraft.client.metadata_log import FetchError
 from pykraft.client.quorum import NodeClient, NodeRequestError, RejectedError, connected_to_first, describe_controllers
 from pykraft.common.blocking import run_blocking
-from pykraft.log.errors import CorruptBatchError, CorruptLogError
+from pykraft.core.log.errors import CorruptBatchError, CorruptLogError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.security.client import ClientSecurity
 

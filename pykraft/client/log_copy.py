@@ -23,12 +23,12 @@ from pykraft.client.metadata_log import (
 )
 from pykraft.client.quorum import NodeClient
 from pykraft.common.user_files import MIB, size_text
+from pykraft.core.log.batch import iter_headers, whole_batches
+from pykraft.core.log.checkpoint import CheckpointWriter, checkpoint_name
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.files import open_private
+from pykraft.core.log.segment import segment_name
 from pykraft.errors import PykraftError
-from pykraft.log.batch import iter_headers, whole_batches
-from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.files import open_private
-from pykraft.log.segment import segment_name
 from pykraft.protocol.messages.fetch_response import PartitionData
 
 COPY_BYTES_MAX: Final = 8 * 1024 * MIB

@@ -15,15 +15,15 @@ from typing import Any, Final
 from pykraft.client.quorum import NodeClient, NodeRequestError, QuorumFacts
 from pykraft.common.address import HostPort
 from pykraft.common.written_files import naming
+from pykraft.core.image.errors import ReplayError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.replay import apply_values
+from pykraft.core.log.batch import Batch, BatchHeader, iter_batches, whole_batches
+from pykraft.core.log.checkpoint import checkpoint_name, iter_checkpoint, verify_checkpoint
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.errors import LogError, LogWriteError
+from pykraft.core.log.files import open_private
 from pykraft.errors import PykraftError
-from pykraft.image.errors import ReplayError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.replay import apply_values
-from pykraft.log.batch import Batch, BatchHeader, iter_batches, whole_batches
-from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint, verify_checkpoint
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import LogError, LogWriteError
-from pykraft.log.files import open_private
 from pykraft.protocol.errors import ErrorCode, ProtocolError, error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import fetch_snapshot_request as snapshot_request

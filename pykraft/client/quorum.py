@@ -18,6 +18,8 @@ import trio
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
 from pykraft.client.slow_nodes import first_success, naming_the_wait
 from pykraft.common.address import AddressError, HostPort
+from pykraft.core.raft.requests import describe_quorum, end_quorum_epoch
+from pykraft.core.raft.voter_set import ReplicaKey
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode, ProtocolError, error_name
@@ -25,8 +27,6 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages import describe_cluster_request, describe_cluster_response, describe_quorum_response
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochResponseData
-from pykraft.raft.requests import describe_quorum, end_quorum_epoch
-from pykraft.raft.voter_set import ReplicaKey
 from pykraft.security.settings import HandshakeError
 from pykraft.transport import Connection, FrameError, open_stream
 

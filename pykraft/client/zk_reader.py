@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 import trio
 
-from pykraft.migration.client_entities import SCRAM_CODES
-from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.migration.zk_contents import (
+from pykraft.core.migration.client_entities import SCRAM_CODES
+from pykraft.core.migration.states import ZkMigrationLeadershipState
+from pykraft.core.migration.zk_contents import (
     PasswordEncoder,
     ZkContents,
     ZkTopic,

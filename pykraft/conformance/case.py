@@ -16,7 +16,7 @@ from msgspec import structs
 from pykraft.common.wording import listed
 from pykraft.conformance.needs import Need, parse_needs
 from pykraft.conformance.rows import Above, Comparison, OneOf, compared, matches, path_of, rows_of
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.errors import PykraftError, is_expected, root_causes
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct

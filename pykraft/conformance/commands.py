@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from pykraft.conformance.case import Case, Level, Option
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 
 _USUAL_RELEASE: Final = Release(3, 9)
 _BROKER: Final = "-- START_COMMAND {properties}"

@@ -19,7 +19,7 @@ from pykraft.common.user_files import MIB
 from pykraft.conformance.case import Case, Level
 from pykraft.conformance.rows import Comparison, OneOf, rows_of
 from pykraft.conformance.wire import Sent, framed, frames
-from pykraft.controller.releases import RELEASES
+from pykraft.core.controller.releases import RELEASES
 from pykraft.errors import PykraftError
 from pykraft.journal.request import Request
 from pykraft.journal.secrets import blank_response

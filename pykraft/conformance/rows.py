@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pykraft.controller.secrets import SECRET_FIELDS
+from pykraft.core.controller.secrets import SECRET_FIELDS
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import Message

@@ -33,7 +33,7 @@ from pykraft.conformance.report import START, Result, Verdict, applicable, outco
 from pykraft.conformance.rows import plain
 from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.wire import EarlierFailedError, Sent
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.errors import PykraftError
 
 CASE_TIMEOUT_S: Final = 600.0

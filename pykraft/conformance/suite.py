@@ -23,8 +23,8 @@ from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import RUN_GROUP, SUITE, Report, Result, Target, Verdict, interruption, reason, summary
 from pykraft.conformance.runner import Selection, SelectionError, T, require_target, run
 from pykraft.conformance.terminal import REASONS_MAX, Line, Progress, Status, print_plain, report_lines
+from pykraft.core.log.files import open_private
 from pykraft.journal.text import utc
-from pykraft.log.files import open_private
 
 PASSED: Final = 0
 FAILED: Final = 1

@@ -38,8 +38,8 @@ from pykraft.conformance.rows import table
 from pykraft.conformance.runner import RAN_WITHOUT, Watcher
 from pykraft.conformance.transcript import text_lines
 from pykraft.conformance.waits import Wait, innermost
-from pykraft.image.metadata_version import MetadataVersion
-from pykraft.ui.elements import shortened
+from pykraft.core.image.metadata_version import MetadataVersion
+from pykraft.toolkit.ui.elements import shortened
 
 Line: TypeAlias = Sequence[tuple[str, str]]
 """A line of output as pairs of text and style. The style is bad, good, warn, quiet, title, or empty."""

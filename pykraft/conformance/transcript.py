@@ -13,8 +13,8 @@ from pykraft.journal.request import Request
 from pykraft.journal.text import response_json
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
+from pykraft.toolkit.ui.elements import shortened
 from pykraft.transport import KafkaRequest
-from pykraft.ui.elements import shortened
 
 MESSAGE_MAX: Final = 300
 """The most characters of a message in a line of text."""

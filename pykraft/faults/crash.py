@@ -9,6 +9,8 @@ from typing import Any, Final
 
 import trio
 
+from pykraft.core.log.disk import DiskOperation, DiskStep
+from pykraft.core.raft.events import LogFlushed
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.options import description, frequency, take
 from pykraft.faults.requests import Api, Match, match_requests
@@ -16,9 +18,7 @@ from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.faults.zookeeper import ZooKeeperMatch, operations_of
 from pykraft.gate import KilledError
 from pykraft.journal.request import Request
-from pykraft.log.disk import DiskOperation, DiskStep
 from pykraft.protocol.errors import ProtocolError
-from pykraft.raft.events import LogFlushed
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.gated_port import ZooKeeperTransaction
 

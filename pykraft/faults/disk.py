@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
+from pykraft.core.log.disk import DiskOperation, DiskStep
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.options import Delay, description, frequency
 from pykraft.faults.rule import Rule, Rules, RulesInForce
-from pykraft.log.disk import DiskOperation, DiskStep
 
 STEPS: Final = {step.value: step for step in DiskStep}
 ERRORS: Final = {name: getattr(errno, name) for name in ("EIO", "ENOSPC", "EDQUOT", "EFBIG", "EROFS", "EACCES")}

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
 from typing import Any
 
+from pykraft.core.log.errors import LogError
 from pykraft.errors import root_causes
 from pykraft.faults.crash import Crashes, CrashRule
 from pykraft.faults.disk import ERRORS, DiskFaults, DiskRule
@@ -14,7 +15,6 @@ from pykraft.faults.requests import Holding, RequestFaults, RequestRule
 from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.faults.zookeeper import ZooKeeperFaults
 from pykraft.gate import Gate, Interceptor, KilledError
-from pykraft.log.errors import LogError
 
 
 class NodeRules:

@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.migration import events
+from pykraft.core.migration.events import Event, HeldBefore
+from pykraft.core.migration.states import MigrationDriverState
 from pykraft.faults.errors import unknown
-from pykraft.migration import events
-from pykraft.migration.events import Event, HeldBefore
-from pykraft.migration.states import MigrationDriverState
 
 STATES: Final = {state.name: state for state in MigrationDriverState}
 

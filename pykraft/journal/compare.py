@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from pykraft.controller.secrets import SECRET_FIELDS
+from pykraft.core.controller.secrets import SECRET_FIELDS
 from pykraft.journal.request import Request
 from pykraft.journal.text import sender
 from pykraft.protocol.errors import ProtocolError, error_name

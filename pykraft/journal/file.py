@@ -22,9 +22,9 @@ from pykraft.common import real_time
 from pykraft.common.documents import DocumentError, decode_json
 from pykraft.common.forks import not_inherited
 from pykraft.common.user_files import MIB, read_lines, size_text
+from pykraft.core.log.files import open_private
 from pykraft.errors import PykraftError
 from pykraft.journal.request import Request
-from pykraft.log.files import open_private
 from pykraft.protocol.api import api_name
 from pykraft.protocol.errors import UnsupportedVersionError
 from pykraft.transport import FRAME_BYTES_MAX, KafkaRequest

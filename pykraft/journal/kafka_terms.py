@@ -9,11 +9,11 @@ import re
 from functools import cache
 from typing import Final
 
-from pykraft.controller.configs.broker_definitions import REPLICATION_QUOTAS
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.releases import RELEASES
-from pykraft.controller.secrets import defined_configs
-from pykraft.migration.client_entities import DOUBLE_QUOTAS, INTEGER_QUOTA_BITS
+from pykraft.core.controller.configs.broker_definitions import REPLICATION_QUOTAS
+from pykraft.core.controller.configs.release_definitions import broker_definitions
+from pykraft.core.controller.releases import RELEASES
+from pykraft.core.controller.secrets import defined_configs
+from pykraft.core.migration.client_entities import DOUBLE_QUOTAS, INTEGER_QUOTA_BITS
 
 _LISTENERS: Final = "(SASL_)?(PLAINTEXT|SSL)|BROKER|CLIENT|CONTROLLER|EXTERNAL|INTERNAL|REPLICATION"
 _MECHANISMS: Final = "GSSAPI|OAUTHBEARER|PLAIN|SCRAM-SHA-(256|512)"

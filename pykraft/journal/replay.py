@@ -13,10 +13,11 @@ from typing import Any, Final, NamedTuple, Self
 
 import trio
 
+from pykraft.core.log.batch import iter_headers
+from pykraft.core.log.errors import LogError
+from pykraft.core.raft.requests import describe_quorum
 from pykraft.journal.compare import GIVEN_UP, comparable, differences
 from pykraft.journal.request import Request, decode_response_to
-from pykraft.log.batch import iter_headers
-from pykraft.log.errors import LogError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request, encode_request
@@ -29,7 +30,6 @@ from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
-from pykraft.raft.requests import describe_quorum
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import FrameError, FrameStream, connect, open_stream
 

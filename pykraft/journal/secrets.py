@@ -12,11 +12,11 @@ from functools import cache
 from typing import Any, Final
 
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.secrets import SECRET_FIELDS, is_secret_config
-from pykraft.image.model import ResourceType
-from pykraft.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, decode_batch, encode_batch, read_header
-from pykraft.log.errors import LogError
-from pykraft.log.no_ops import NO_OP_BATCH_BYTES, run_length
+from pykraft.core.controller.secrets import SECRET_FIELDS, is_secret_config
+from pykraft.core.image.model import ResourceType
+from pykraft.core.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, decode_batch, encode_batch, read_header
+from pykraft.core.log.errors import LogError
+from pykraft.core.log.no_ops import NO_OP_BATCH_BYTES, run_length
 from pykraft.protocol.api import ApiKey, record_class, request_class, response_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request, decode_request_header, decode_response, encode_request

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
 
-from pykraft.image.model import ResourceType
+from pykraft.core.image.model import ResourceType
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError

@@ -13,24 +13,24 @@ from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
 from pykraft.common.blocking import run_blocking
+from pykraft.core.migration.preconditions import RESTART_BROKERS
 from pykraft.faults.errors import UnmetRuleError
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
-from pykraft.migration.preconditions import RESTART_BROKERS
-from pykraft.migration_tools.findings import blockers
-from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.progress import Reporter
-from pykraft.migration_tools.orchestrator.runner import Outcome, PhaseTotals, RunResult
-from pykraft.migration_tools.orchestrator.steps import GOALS
 from pykraft.rehearsal import simulated_behaviour
 from pykraft.rehearsal.source import Source
 from pykraft.server.migration import runner as migration_runner
+from pykraft.testing.controllers.zookeeper_access import connected
 from pykraft.testing.migration.local_copy import EXPLANATIONS
 from pykraft.testing.migration.real_nodes import RealNodes
 from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.real_kafka import require_kafka
-from pykraft.testing.zookeeper_access import connected
+from pykraft.toolkit.migration.findings import blockers
+from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
+from pykraft.toolkit.migration.orchestrator.decisions.steps import GOALS
+from pykraft.toolkit.migration.orchestrator.progress import Reporter
+from pykraft.toolkit.migration.orchestrator.runner import Outcome, PhaseTotals, RunResult
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import TreeDump, ZnodeDump, load_tree
 from pykraft.zookeeper.fake.server import FakeZooKeeper

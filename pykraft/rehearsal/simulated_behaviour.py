@@ -16,13 +16,15 @@ import trio
 from pykraft.client.quorum import NodeRequestError
 from pykraft.client.zk_reader import read_contents
 from pykraft.config.values import parse_value
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import Acl, ResourceType
-from pykraft.migration.client_entities import SCRAM_CODES, path_entity, quota_value, scram_credential
-from pykraft.migration.zk_contents import PlainPasswords, ZkContents
-from pykraft.migration_tools import setting_readers as readers
-from pykraft.migration_tools.behaviour.observation import (
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import Acl, ResourceType
+from pykraft.core.migration.client_entities import SCRAM_CODES, path_entity, quota_value, scram_credential
+from pykraft.core.migration.zk_contents import PlainPasswords, ZkContents
+from pykraft.protocol.uuids import uuid_to_text
+from pykraft.testing.controllers.zookeeper_access import connected
+from pykraft.testing.migration.simulated_nodes import SimulatedNodes
+from pykraft.toolkit.migration.behaviour.observation import (
     Aspect,
     Facts,
     Observation,
@@ -30,10 +32,8 @@ from pykraft.migration_tools.behaviour.observation import (
     quota_facts,
     scram_facts,
 )
-from pykraft.migration_tools.behaviour.observer import Target
-from pykraft.protocol.uuids import uuid_to_text
-from pykraft.testing.migration.simulated_nodes import SimulatedNodes
-from pykraft.testing.zookeeper_access import connected
+from pykraft.toolkit.migration.behaviour.observer import Target
+from pykraft.toolkit.migration.settings import setting_readers as readers
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 

@@ -14,21 +14,21 @@ import msgspec
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
-from pykraft.controller.secrets import HIDDEN
-from pykraft.migration_tools import zk_survey
-from pykraft.migration_tools.codes import Code
-from pykraft.migration_tools.controller_certificates import stored_certificates
-from pykraft.migration_tools.findings import Acceptances, Finding, warning
-from pykraft.migration_tools.orchestrator import znodes
-from pykraft.migration_tools.orchestrator.cluster import zookeeper_security
-from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
-from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
-from pykraft.migration_tools.orchestrator.plan import Plan
-from pykraft.migration_tools.preflight import Survey, check_zookeeper
-from pykraft.migration_tools.read_progress import ReportingPort
-from pykraft.migration_tools.setting_readers import SECRET
+from pykraft.core.controller.secrets import HIDDEN
 from pykraft.testing.migration.local_copy import LocalCopy, default_files
+from pykraft.toolkit.migration.codes import Code
+from pykraft.toolkit.migration.findings import Acceptances, Finding, warning
+from pykraft.toolkit.migration.orchestrator.actions.managed_node import ManagedNode
+from pykraft.toolkit.migration.orchestrator.cluster import zookeeper_security
+from pykraft.toolkit.migration.orchestrator.coordination import znodes
+from pykraft.toolkit.migration.orchestrator.plans.cluster_files import ClusterFiles
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, NodeProperties, parse
+from pykraft.toolkit.migration.orchestrator.plans.plan import Plan
+from pykraft.toolkit.migration.preflight.tree import Survey, check_zookeeper
+from pykraft.toolkit.migration.progress import zk_survey
+from pykraft.toolkit.migration.progress.read_progress import ReportingPort
+from pykraft.toolkit.migration.settings.controller_certificates import stored_certificates
+from pykraft.toolkit.migration.settings.setting_readers import SECRET
 from pykraft.zookeeper.dump import TreeDump, dump_tree
 
 ZNODE_ACLS_NOT_CHECKED: Final = (

@@ -8,7 +8,7 @@ A listener's connection then takes this way:
 
 1. `tls` makes the handshake, and `principals` maps the client's certificate to a principal.
 2. `login` runs the SASL exchange with one mechanism: PLAIN in `sasl`, `scram`, `oauth` or `kerberos_server`.
-3. The principal goes to `pykraft.controller.authorizer`. This package decides no permission.
+3. The principal goes to `pykraft.core.controller.authorizer`. This package decides no permission.
 
 `client` is the other side, for connections that pykraft opens to Kafka nodes. `zookeeper` reads the settings for
 connections to ZooKeeper.

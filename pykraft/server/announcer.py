@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import BrokerRegistration
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import BrokerRegistration
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.server.events import Emit
 

@@ -15,12 +15,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pykraft.controller.activation import activation_records
-from pykraft.controller.releases import Release
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.log.checkpoint import BOOTSTRAP_NAME, checkpoint_name, read_checkpoint
-from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.core.controller.activation import activation_records
+from pykraft.core.controller.releases import Release
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.log.checkpoint import BOOTSTRAP_NAME, checkpoint_name, read_checkpoint
+from pykraft.core.log.epochs import OffsetAndEpoch
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord

@@ -13,9 +13,9 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from msgspec.structs import replace
 
-from pykraft.controller.authorizer import AuthorizerNotReadyError
-from pykraft.controller.errors import ApiError
-from pykraft.controller.result import Requester
+from pykraft.core.controller.authorizer import AuthorizerNotReadyError
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.result import Requester
 from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import DecodeError, EncodeError, ErrorCode, ProtocolError, UnsupportedVersionError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pykraft.controller.fencing import end_session
+from pykraft.core.controller.fencing import end_session
 from pykraft.faults.errors import FaultError, check_broker_id
 from pykraft.faults.requests import RequestRule, standing_rule
 from pykraft.faults.rule import Rules

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import trio
 
+from pykraft.core.log.disk import Disk, DiskOperation
 from pykraft.gate import Gate
-from pykraft.log.disk import Disk, DiskOperation
 
 
 def gated_disk(gate: Gate) -> Disk:

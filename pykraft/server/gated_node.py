@@ -7,7 +7,7 @@ from pathlib import Path
 
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.faults.interceptors import FaultGate, NodeRules
 from pykraft.faults.migration import MigrationHold
 from pykraft.faults.plan import planned_rules

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.raft.roles import Role
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.raft.roles import Role
 from pykraft.server.quorum.driver import QuorumDriver
 
 if TYPE_CHECKING:

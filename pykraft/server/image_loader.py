@@ -15,16 +15,16 @@ import trio
 
 from pykraft.common import collector
 from pykraft.common.progress import Bar
-from pykraft.controller.configs.unsupported import drop_unsupported_configs
-from pykraft.controller.releases import Release
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.replay import apply_values
-from pykraft.log.batch import Batch
-from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import OffsetOutOfRangeError
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.controller.configs.unsupported import drop_unsupported_configs
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.replay import apply_values
+from pykraft.core.log.batch import Batch
+from pykraft.core.log.checkpoint import checkpoint_name, iter_checkpoint
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.errors import OffsetOutOfRangeError
+from pykraft.core.log.metadata_log import MetadataLog
 
 log = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request_header
 from pykraft.protocol.messages.fetch_request import FetchRequestData

@@ -10,9 +10,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.config.errors import ConfigError
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.log.meta_properties import read_meta_properties
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.server.settings import DEFAULT_DATA, NodeSettings
 
 KAFKA_DIRECTORY: Final = Path(str(BROKER_CONFIGS["log.dir"].default))

@@ -11,15 +11,15 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.controller.activation import no_op_record
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.election import balance_partition_leaders, elect_unclean_leaders
-from pykraft.controller.errors import ApiError
-from pykraft.controller.fencing import fence_stale_broker, replace_silent_leaders
-from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.tokens import sweep_expired_tokens
-from pykraft.image.model import ZkMigrationState
+from pykraft.core.controller.activation import no_op_record
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.election import balance_partition_leaders, elect_unclean_leaders
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.fencing import fence_stale_broker, replace_silent_leaders
+from pykraft.core.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.controller.tokens import sweep_expired_tokens
+from pykraft.core.image.model import ZkMigrationState
 from pykraft.server.clock import monotonic_ms
 from pykraft.server.writer import Writer
 

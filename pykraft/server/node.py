@@ -17,23 +17,23 @@ from pykraft.common.address import HostPort
 from pykraft.common.written_files import naming
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
-from pykraft.controller.authorizer import Authorizer
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.controller_registration import missing_registration
-from pykraft.controller.log_lines import LogLine
-from pykraft.controller.migration_differences import ReproducedError
-from pykraft.controller.mutation_quotas import ControllerMutationQuotas
+from pykraft.core.controller.authorizer import Authorizer
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.controller_registration import missing_registration
+from pykraft.core.controller.log_lines import LogLine
+from pykraft.core.controller.migration_differences import ReproducedError
+from pykraft.core.controller.mutation_quotas import ControllerMutationQuotas
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ControllerRegistration, Endpoint
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.log.quorum_state import read_quorum_state
+from pykraft.core.raft.config import QuorumConfig
+from pykraft.core.raft.events import LeaderChanged
+from pykraft.core.raft.node import RaftNode
+from pykraft.core.raft.voter_set import ReplicaKey, VoterNode
 from pykraft.errors import require_extra
 from pykraft.gate import Gate
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ControllerRegistration, Endpoint
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.log.quorum_state import read_quorum_state
 from pykraft.protocol.uuids import Uuid, random_uuid
-from pykraft.raft.config import QuorumConfig
-from pykraft.raft.events import LeaderChanged
-from pykraft.raft.node import RaftNode
-from pykraft.raft.voter_set import ReplicaKey, VoterNode
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import SecurityError
 from pykraft.security.support import check_listener

@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.migration_differences import Difference, DifferencePolicy
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.server.events import Emit
 
 log = logging.getLogger(__name__)

@@ -11,7 +11,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final, TypeVar, cast
 
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.server.services import CheckBody, Handle, Handler, PlaceError, RequestContext, RequestError
 

@@ -1,8 +1,8 @@
 """Queues the metadata reads and write operations that `Writer` runs, so that none delays the others for long.
 
 `Scheduling` lists when and in which thread they can run. An operation with many changes also splits itself into time
-slices (pykraft.controller.time_slices). Each slice is committed separately, and queued work runs in between. Losing the
-leadership fails the remaining slices.
+slices (pykraft.core.controller.time_slices). Each slice is committed separately, and queued work runs in between.
+Losing the leadership fails the remaining slices.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from typing import Any, Final, Generic, TypeVar, cast
 import msgspec
 import trio
 
-from pykraft.controller.errors import ApiError
-from pykraft.controller.heartbeats import SessionChange
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.heartbeats import SessionChange
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 
 T = TypeVar("T")

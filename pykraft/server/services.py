@@ -8,24 +8,24 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias, TypeVar
 
 import msgspec
 
-from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorizer
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import default_error
-from pykraft.controller.heartbeats import SessionChange
-from pykraft.controller.mutation_quotas import ControllerMutationQuotas, MutationQuota
-from pykraft.controller.result import ControllerResult, OperationContext, Requester
+from pykraft.core.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorizer
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import default_error
+from pykraft.core.controller.heartbeats import SessionChange
+from pykraft.core.controller.mutation_quotas import ControllerMutationQuotas, MutationQuota
+from pykraft.core.controller.result import ControllerResult, OperationContext, Requester
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import Endpoint
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.raft import voter_set
+from pykraft.core.raft.events import RaftRequest, RaftResponse
 from pykraft.gate import Gate
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import Endpoint
-from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
-from pykraft.raft import voter_set
-from pykraft.raft.events import RaftRequest, RaftResponse
 from pykraft.server.join_failures import JoinFailureReporter
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.unsent import UnsentResponses

@@ -16,9 +16,9 @@ from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import VOTERS
 from pykraft.config.listeners import parse_names, parse_voters
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.log.errors import LogStateError
-from pykraft.log.meta_properties import FILE_NAME, read_meta_properties
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.log.errors import LogStateError
+from pykraft.core.log.meta_properties import FILE_NAME, read_meta_properties
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_from_text
 from pykraft.security.settings import ANONYMOUS
 from pykraft.server.network.own_connections import OwnConnections

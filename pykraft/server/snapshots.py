@@ -14,16 +14,16 @@ from typing import Final
 
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.result import ControlRecord
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.snapshot import SnapshotCursor, UnwritableMetadataError
-from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
-from pykraft.log.disk import DiskOperation, DiskStep
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import LogError, OffsetOutOfRangeError
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.result import ControlRecord
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.snapshot import SnapshotCursor, UnwritableMetadataError
+from pykraft.core.log.checkpoint import CheckpointWriter, checkpoint_name
+from pykraft.core.log.disk import DiskOperation, DiskStep
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.errors import LogError, OffsetOutOfRangeError
+from pykraft.core.log.metadata_log import MetadataLog
 from pykraft.protocol.record_frame import ApiMessageAndVersion, encode_record
 from pykraft.server.writer import Writer
 

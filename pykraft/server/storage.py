@@ -9,11 +9,11 @@ from random import Random
 import msgspec
 
 from pykraft.common.progress import Bar
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.log.checkpoint import DAMAGED_SUFFIX, checkpoint_name
+from pykraft.core.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
+from pykraft.core.log.metadata_log import LogConfig, MetadataLog
 from pykraft.errors import PykraftError
-from pykraft.log.checkpoint import DAMAGED_SUFFIX, checkpoint_name
-from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
-from pykraft.log.metadata_log import LogConfig, MetadataLog
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, random_uuid, uuid_from_text, uuid_to_text
 

@@ -16,19 +16,19 @@ from typing import Any, Protocol, TypeAlias, TypeVar
 
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.controller.heartbeats import BrokerHeartbeatManager, SessionChange
-from pykraft.controller.migration_differences import Difference
-from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.heartbeats import BrokerHeartbeatManager, SessionChange
+from pykraft.core.controller.migration_differences import Difference
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ZkMigrationState
+from pykraft.core.image.replay import apply_messages
+from pykraft.core.log.batch import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, encode_batches, encode_control_batch
+from pykraft.core.log.errors import BatchTooLargeError, LogError
 from pykraft.errors import PykraftError
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ZkMigrationState
-from pykraft.image.replay import apply_messages
 from pykraft.journal.request import current_request
-from pykraft.log.batch import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, encode_batches, encode_control_batch
-from pykraft.log.errors import BatchTooLargeError, LogError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.record_encoder import encode_records
 from pykraft.server.clock import monotonic_ms

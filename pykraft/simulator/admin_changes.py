@@ -10,15 +10,15 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import Final
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType, TopicImage
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType, TopicImage
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages import alter_configs_request as configs
 from pykraft.protocol.messages import alter_user_scram_credentials_request as scram
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
-from pykraft.testing import admin
+from pykraft.testing.controllers import admin
 
 TOPICS: Final = ("t0", "t1", "t.2", "t-3")
 USERS: Final = ("alice", "CN=a b,O=c*", "x%y+z@é")

@@ -13,14 +13,14 @@ import trio
 from pykraft.broker.controller_client.identity import BrokerIdentity
 from pykraft.broker.metadata.zk_replica_rules import ReplicaRules
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
-from pykraft.controller.errors import ApiError
-from pykraft.controller.fencing import process_broker_heartbeat
-from pykraft.controller.registration import register_broker
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.topics import create_topics, delete_topics
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.migration.propagator import ControlRequest
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.fencing import process_broker_heartbeat
+from pykraft.core.controller.registration import register_broker
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.controller.topics import create_topics, delete_topics
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.migration.propagator import ControlRequest
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData

@@ -9,10 +9,10 @@ from typing import Final
 import trio
 
 from pykraft.broker.replication.isr import alter_partition_request
-from pykraft.controller.errors import ApiError
-from pykraft.controller.tokens import token_hmac
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.tokens import token_hmac
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
@@ -21,7 +21,7 @@ from pykraft.protocol.messages.renew_delegation_token_request import RenewDelega
 from pykraft.simulator.admin_changes import draw_change
 from pykraft.simulator.brokers import REQUEST_TIMEOUT_S, Controllers
 from pykraft.simulator.controllers import TOKEN_SECRET
-from pykraft.testing import admin
+from pykraft.testing.controllers import admin
 
 INTERVALS_S_MAX: Final = (0.01, 0.5)
 ALTER_PARTITION_VERSION: Final = 3

@@ -12,14 +12,14 @@ from typing import Any, ClassVar, Final, Protocol, cast
 import trio
 
 from pykraft.config.listeners import ConfiguredVoter
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.core.image.metadata_version import MetadataVersion
+from pykraft.core.image.model import Endpoint
+from pykraft.core.log.batch import Batch, decode_batch, encode_control_batch
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.raft.events import Effect, HighWatermarkAdvanced, LeaderChanged
 from pykraft.gate import Gate
-from pykraft.image.metadata_version import MetadataVersion
-from pykraft.image.model import Endpoint
-from pykraft.log.batch import Batch, decode_batch, encode_control_batch
-from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.message import Message
-from pykraft.raft.events import Effect, HighWatermarkAdvanced, LeaderChanged
 from pykraft.server.migration.broker_channels import BrokerConnection
 from pykraft.server.migration.session import Migration
 from pykraft.server.node import LEADER_CHANGES_MAX, Node

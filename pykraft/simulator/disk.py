@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from pykraft.log.epochs import EpochCache, OffsetAndEpoch
+from pykraft.core.log.epochs import EpochCache, OffsetAndEpoch
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 
 _OFFSET: Final = struct.Struct(">q")

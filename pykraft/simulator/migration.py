@@ -14,12 +14,12 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.controller.controller_registration import register_controller
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.controller_registration import register_controller
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.log.batch import Batch
+from pykraft.core.migration.states import MigrationDriverState
 from pykraft.errors import root_causes
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.batch import Batch
-from pykraft.migration.states import MigrationDriverState
 from pykraft.protocol.messages.controller_registration_response import ControllerRegistrationResponseData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.topic_record import TopicRecord

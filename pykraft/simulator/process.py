@@ -8,13 +8,9 @@ from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
-from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData, PartitionSnapshot
-from pykraft.protocol.messages.vote_request import VoteRequestData
-from pykraft.protocol.messages.vote_response import VoteResponseData
-from pykraft.protocol.uuids import ZERO_UUID, Uuid
-from pykraft.raft import snapshot_requests, voter_changes
-from pykraft.raft.config import QuorumConfig
-from pykraft.raft.events import (
+from pykraft.core.raft import snapshot_requests, voter_changes
+from pykraft.core.raft.config import QuorumConfig
+from pykraft.core.raft.events import (
     AppendControlRecords,
     AppendFetched,
     Effect,
@@ -34,11 +30,15 @@ from pykraft.raft.events import (
     StoreSnapshot,
     TruncateLog,
 )
-from pykraft.raft.node import RaftNode
-from pykraft.raft.requests import is_pre_vote
-from pykraft.raft.roles import Role
-from pykraft.raft.voter_changes import VoterChangeError
-from pykraft.raft.voter_set import KRAFT_VOTERS, RecordedVoters, ReplicaKey, VoterNode, VoterSet
+from pykraft.core.raft.node import RaftNode
+from pykraft.core.raft.requests import is_pre_vote
+from pykraft.core.raft.roles import Role
+from pykraft.core.raft.voter_changes import VoterChangeError
+from pykraft.core.raft.voter_set import KRAFT_VOTERS, RecordedVoters, ReplicaKey, VoterNode, VoterSet
+from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData, PartitionSnapshot
+from pykraft.protocol.messages.vote_request import VoteRequestData
+from pykraft.protocol.messages.vote_response import VoteResponseData
+from pykraft.protocol.uuids import ZERO_UUID, Uuid
 from pykraft.simulator.disk import Disk, Record, decode, encode
 from pykraft.simulator.invariants import InvariantError, Invariants
 

@@ -10,10 +10,10 @@ from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from pykraft.core.raft.events import RaftResponse, RequestFailed, ResponseReceived, SendRequest, Tick
+from pykraft.core.raft.requests import is_pre_vote
+from pykraft.core.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.errors import PykraftError
-from pykraft.raft.events import RaftResponse, RequestFailed, ResponseReceived, SendRequest, Tick
-from pykraft.raft.requests import is_pre_vote
-from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.simulator.disk import Disk
 from pykraft.simulator.invariants import InvariantError, Invariants
 from pykraft.simulator.process import ChangesVoters, ClientWrites, Process, directory_id

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from pykraft.core.raft import events
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.fetch_snapshot_request import FetchSnapshotRequestData
 from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData
-from pykraft.raft import events
 from pykraft.simulator.simulation import Note
 
 LINES_MAX: Final = 60

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 
 import trio
 
-from pykraft.migration import refused_logs
+from pykraft.core.migration import refused_logs
 from pykraft.simulator.invariants import InvariantError
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort, On

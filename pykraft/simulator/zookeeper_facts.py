@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration_tools.znode_check.facts import DUAL_WRITTEN, differences, of_log
-from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.toolkit.migration.comparison.znode_check.facts import DUAL_WRITTEN, differences, of_log
+from pykraft.toolkit.migration.comparison.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.zookeeper.fake.tree import Tree
 
 

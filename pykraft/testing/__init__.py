@@ -100,18 +100,22 @@ if TYPE_CHECKING:
     from pykraft.chaos.findings import Finding
     from pykraft.chaos.report import ChaosReport
     from pykraft.config.errors import ConfigError
+    from pykraft.core.image.metadata_image import MetadataImage
     from pykraft.faults.crash import CrashRule
     from pykraft.faults.disk import DiskRule
     from pykraft.faults.errors import FaultError, UnmetRuleError
     from pykraft.faults.requests import RequestRule
     from pykraft.faults.rule import Rule, Rules
     from pykraft.faults.zookeeper import ZooKeeperRule
-    from pykraft.image.metadata_image import MetadataImage
     from pykraft.journal.journal import Journal
     from pykraft.journal.request import Request
     from pykraft.protocol.errors import ErrorCode
-    from pykraft.testing.async_cluster_handle import AsyncBroker, AsyncCluster, async_cluster
-    from pykraft.testing.async_handle import (
+    from pykraft.testing.clusters.async_cluster_handle import AsyncBroker, AsyncCluster, async_cluster
+    from pykraft.testing.clusters.chaos.injector import InjectedFault
+    from pykraft.testing.clusters.chaos.run import ChaosRun
+    from pykraft.testing.clusters.cluster_handle import Cluster, cluster
+    from pykraft.testing.clusters.records import Record
+    from pykraft.testing.controllers.async_handle import (
         AsyncController,
         AsyncHandle,
         AsyncMigrationControl,
@@ -122,44 +126,40 @@ if TYPE_CHECKING:
         async_simulated_brokers,
         in_thread,
     )
-    from pykraft.testing.broker_properties import BrokerProperties
-    from pykraft.testing.chaos.injector import InjectedFault
-    from pykraft.testing.chaos.run import ChaosRun
-    from pykraft.testing.cluster_handle import Cluster, cluster
-    from pykraft.testing.controller_handle import Controller
+    from pykraft.testing.controllers.broker_properties import BrokerProperties
+    from pykraft.testing.controllers.controller_handle import Controller
+    from pykraft.testing.controllers.handle import Handle
+    from pykraft.testing.controllers.history import Mark
+    from pykraft.testing.controllers.migration_control import MigrationControl
+    from pykraft.testing.controllers.quorum_handle import Quorum, quorum
+    from pykraft.testing.controllers.simulated_group import StartBrokers, simulated_brokers
+    from pykraft.testing.controllers.start import controller, serve_controller
     from pykraft.testing.errors import ChaosError, ControllerError, RejectedError, WaitTimeoutError
     from pykraft.testing.example_log import EXAMPLE_LOG
-    from pykraft.testing.handle import Handle
-    from pykraft.testing.history import Mark
     from pykraft.testing.migration.controllers_handle import MigratingControllers
     from pykraft.testing.migration.handle import KafkaMigration, MigratingBroker
     from pykraft.testing.migration.start import kafka_migration
-    from pykraft.testing.migration_control import MigrationControl
-    from pykraft.testing.quorum_handle import Quorum, quorum
     from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
-    from pykraft.testing.records import Record
-    from pykraft.testing.replay_handle import Replay, replay
-    from pykraft.testing.simulated_group import StartBrokers, simulated_brokers
+    from pykraft.testing.replays.replay_handle import Replay, replay
     from pykraft.testing.small_cluster import small_zookeeper
-    from pykraft.testing.start import controller, serve_controller
     from pykraft.zookeeper.fake.server import FakeZooKeeper
 else:
     _MODULES = {
         "EXAMPLE_LOG": "pykraft.testing.example_log",
-        "AsyncBroker": "pykraft.testing.async_cluster_handle",
-        "AsyncCluster": "pykraft.testing.async_cluster_handle",
-        "AsyncController": "pykraft.testing.async_handle",
-        "AsyncHandle": "pykraft.testing.async_handle",
-        "AsyncMigrationControl": "pykraft.testing.async_handle",
-        "AsyncQuorum": "pykraft.testing.async_handle",
-        "AsyncRule": "pykraft.testing.async_handle",
-        "BrokerProperties": "pykraft.testing.broker_properties",
+        "AsyncBroker": "pykraft.testing.clusters.async_cluster_handle",
+        "AsyncCluster": "pykraft.testing.clusters.async_cluster_handle",
+        "AsyncController": "pykraft.testing.controllers.async_handle",
+        "AsyncHandle": "pykraft.testing.controllers.async_handle",
+        "AsyncMigrationControl": "pykraft.testing.controllers.async_handle",
+        "AsyncQuorum": "pykraft.testing.controllers.async_handle",
+        "AsyncRule": "pykraft.testing.controllers.async_handle",
+        "BrokerProperties": "pykraft.testing.controllers.broker_properties",
         "ChaosError": "pykraft.testing.errors",
         "ChaosReport": "pykraft.chaos.report",
-        "ChaosRun": "pykraft.testing.chaos.run",
-        "Cluster": "pykraft.testing.cluster_handle",
+        "ChaosRun": "pykraft.testing.clusters.chaos.run",
+        "Cluster": "pykraft.testing.clusters.cluster_handle",
         "ConfigError": "pykraft.config.errors",
-        "Controller": "pykraft.testing.controller_handle",
+        "Controller": "pykraft.testing.controllers.controller_handle",
         "ControllerError": "pykraft.testing.errors",
         "CrashRule": "pykraft.faults.crash",
         "DiskRule": "pykraft.faults.disk",
@@ -167,44 +167,44 @@ else:
         "FakeZooKeeper": "pykraft.zookeeper.fake.server",
         "FaultError": "pykraft.faults.errors",
         "Finding": "pykraft.chaos.findings",
-        "Handle": "pykraft.testing.handle",
-        "InjectedFault": "pykraft.testing.chaos.injector",
+        "Handle": "pykraft.testing.controllers.handle",
+        "InjectedFault": "pykraft.testing.clusters.chaos.injector",
         "Journal": "pykraft.journal.journal",
         "KafkaCluster": "pykraft.testing.real_kafka",
         "KafkaMigration": "pykraft.testing.migration.handle",
-        "Mark": "pykraft.testing.history",
-        "MetadataImage": "pykraft.image.metadata_image",
+        "Mark": "pykraft.testing.controllers.history",
+        "MetadataImage": "pykraft.core.image.metadata_image",
         "MigratingBroker": "pykraft.testing.migration.handle",
         "MigratingControllers": "pykraft.testing.migration.controllers_handle",
-        "MigrationControl": "pykraft.testing.migration_control",
+        "MigrationControl": "pykraft.testing.controllers.migration_control",
         "NoKafkaError": "pykraft.testing.real_kafka",
-        "Quorum": "pykraft.testing.quorum_handle",
-        "Record": "pykraft.testing.records",
+        "Quorum": "pykraft.testing.controllers.quorum_handle",
+        "Record": "pykraft.testing.clusters.records",
         "RejectedError": "pykraft.testing.errors",
-        "Replay": "pykraft.testing.replay_handle",
+        "Replay": "pykraft.testing.replays.replay_handle",
         "Request": "pykraft.journal.request",
         "RequestRule": "pykraft.faults.requests",
         "Rule": "pykraft.faults.rule",
         "Rules": "pykraft.faults.rule",
         "SimulatedBroker": "pykraft.broker.broker",
         "SimulatedBrokerError": "pykraft.broker.broker",
-        "StartBrokers": "pykraft.testing.simulated_group",
+        "StartBrokers": "pykraft.testing.controllers.simulated_group",
         "UnmetRuleError": "pykraft.faults.errors",
         "WaitTimeoutError": "pykraft.testing.errors",
         "ZooKeeperRule": "pykraft.faults.zookeeper",
-        "async_cluster": "pykraft.testing.async_cluster_handle",
-        "async_controller": "pykraft.testing.async_handle",
-        "async_quorum": "pykraft.testing.async_handle",
-        "async_simulated_brokers": "pykraft.testing.async_handle",
-        "cluster": "pykraft.testing.cluster_handle",
-        "controller": "pykraft.testing.start",
-        "in_thread": "pykraft.testing.async_handle",
+        "async_cluster": "pykraft.testing.clusters.async_cluster_handle",
+        "async_controller": "pykraft.testing.controllers.async_handle",
+        "async_quorum": "pykraft.testing.controllers.async_handle",
+        "async_simulated_brokers": "pykraft.testing.controllers.async_handle",
+        "cluster": "pykraft.testing.clusters.cluster_handle",
+        "controller": "pykraft.testing.controllers.start",
+        "in_thread": "pykraft.testing.controllers.async_handle",
         "kafka_cluster": "pykraft.testing.real_kafka",
         "kafka_migration": "pykraft.testing.migration.start",
-        "quorum": "pykraft.testing.quorum_handle",
-        "replay": "pykraft.testing.replay_handle",
-        "serve_controller": "pykraft.testing.start",
-        "simulated_brokers": "pykraft.testing.simulated_group",
+        "quorum": "pykraft.testing.controllers.quorum_handle",
+        "replay": "pykraft.testing.replays.replay_handle",
+        "serve_controller": "pykraft.testing.controllers.start",
+        "simulated_brokers": "pykraft.testing.controllers.simulated_group",
         "small_zookeeper": "pykraft.testing.small_cluster",
     }
 

@@ -19,7 +19,7 @@ _watched: list[Path] = []
 
 def note(fields: Mapping[str, object], data_directory: Path) -> None:
     """Record a `kafka_problem_avoided` event, unless its kind of problem is already recorded. Thread-safe."""
-    from pykraft.controller.migration_differences import Difference
+    from pykraft.core.controller.migration_differences import Difference
 
     problem, text = str(fields["problem"]), f"{fields['subject']}: under Kafka's controller, {fields['consequence']}"
     kinds = [each.value for each in Difference if each.label == problem]

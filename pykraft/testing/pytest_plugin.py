@@ -42,14 +42,14 @@ from pykraft.testing.plain_imports import PlainImports
 if TYPE_CHECKING:
     from pykraft.broker.broker import SimulatedBroker
     from pykraft.lab.cluster import Node, ZooKeeperNode
-    from pykraft.testing.cluster_handle import Cluster
-    from pykraft.testing.controller_handle import Controller
-    from pykraft.testing.handle import Handle
+    from pykraft.testing.clusters.cluster_handle import Cluster
+    from pykraft.testing.controllers.controller_handle import Controller
+    from pykraft.testing.controllers.handle import Handle
+    from pykraft.testing.controllers.quorum_handle import Quorum
+    from pykraft.testing.controllers.simulated_group import StartBrokers
     from pykraft.testing.migration.handle import KafkaMigration
-    from pykraft.testing.quorum_handle import Quorum
     from pykraft.testing.real_kafka import KafkaCluster, SharedKafka
-    from pykraft.testing.replay_handle import Replay
-    from pykraft.testing.simulated_group import StartBrokers
+    from pykraft.testing.replays.replay_handle import Replay
 
 MARKS: Final = {
     "kraft_controller": "see pykraft.testing.controller",
@@ -97,7 +97,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def kraft_controller(request: pytest.FixtureRequest) -> Generator[Controller, None, None]:
     """A running KRaft controller: `kraft_controller.address`, `.cluster_id`, `.node_id`."""
     _fail_unless(require_host)
-    from pykraft.testing.start import controller
+    from pykraft.testing.controllers.start import controller
 
     with _logs(), controller(**_cluster_options(request, "kraft_controller")) as handle:
         yield handle
@@ -113,7 +113,7 @@ def kraft_controller_factory() -> Generator[Callable[..., Controller], None, Non
 
         def start(**options: Any) -> Controller:
             _fail_unless(require_host)
-            from pykraft.testing.start import controller
+            from pykraft.testing.controllers.start import controller
 
             return stack.enter_context(controller(**options))
 
@@ -124,7 +124,7 @@ def kraft_controller_factory() -> Generator[Callable[..., Controller], None, Non
 def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None]:
     """A quorum of three controllers, with the interface of `kraft_controller`, plus `.leader` and `.kill_leader()`."""
     _fail_unless(require_host)
-    from pykraft.testing.quorum_handle import quorum
+    from pykraft.testing.controllers.quorum_handle import quorum
 
     with _logs(), quorum(**_cluster_options(request, "kraft_quorum")) as controllers:
         yield controllers
@@ -134,7 +134,7 @@ def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None
 def kraft_cluster(request: pytest.FixtureRequest) -> Generator[Cluster, None, None]:
     """A cluster without Java for Kafka clients: `kraft_cluster.bootstrap_servers`, `.broker(id)`."""
     _fail_unless(require_host)
-    from pykraft.testing.cluster_handle import cluster
+    from pykraft.testing.clusters.cluster_handle import cluster
 
     with _logs(), cluster(**_cluster_options(request, "kraft_cluster")) as handle:
         yield handle
@@ -150,7 +150,7 @@ def kraft_cluster_factory() -> Generator[Callable[..., Cluster], None, None]:
 
         def start(*arguments: Any, **options: Any) -> Cluster:
             _fail_unless(require_host)
-            from pykraft.testing.cluster_handle import cluster
+            from pykraft.testing.clusters.cluster_handle import cluster
 
             return stack.enter_context(cluster(*arguments, **options))
 
@@ -167,7 +167,7 @@ def kraft_replay() -> Generator[Callable[..., Replay], None, None]:
 
         def start(*arguments: Any, **options: Any) -> Replay:
             _fail_unless(require_host)
-            from pykraft.testing.replay_handle import replay
+            from pykraft.testing.replays.replay_handle import replay
 
             return stack.enter_context(replay(*arguments, **options))
 
@@ -236,7 +236,7 @@ def _shared_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedKa
 
 def _own_directory(tmp_path_factory: pytest.TempPathFactory, name: str) -> AbstractContextManager[Path]:
     """Return a context manager with a new temporary directory, in which pykraft skips fsync during the block."""
-    from pykraft.log.files import without_sync
+    from pykraft.core.log.files import without_sync
 
     return without_sync(tmp_path_factory.mktemp(name))
 
@@ -447,10 +447,10 @@ def _real_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
 
 
 def _loaded() -> ModuleType | None:
-    """Import and return `pykraft.testing.watching`; None if the module that starts controllers is not loaded."""
-    if "pykraft.testing.start" not in sys.modules:
+    """Import and return `pykraft.testing.plugin.watching`; None if the module that starts controllers is not loaded."""
+    if "pykraft.testing.controllers.start" not in sys.modules:
         return None
-    from pykraft.testing import watching
+    from pykraft.testing.plugin import watching
 
     return watching
 
@@ -580,11 +580,11 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.when == "call" and not report.skipped and any(mark.name in _FIXTURES for mark in item.own_markers):
-        from pykraft.testing.unused_marks import notes_on
+        from pykraft.testing.plugin.unused_marks import notes_on
 
         vars(report)[_UNUSED_MARKS] = list(notes_on(item, item.stash.get(_READ_MARKS, ()), MARKS, _FIXTURES))
     elif report.when == "setup" and report.skipped and (read := item.stash.get(_READ_MARKS, None)):
-        from pykraft.testing.unused_marks import notes_on_skipped
+        from pykraft.testing.plugin.unused_marks import notes_on_skipped
 
         if notes := list(notes_on_skipped(item, read)):
             vars(report)[_UNUSED_MARKS] = notes
@@ -603,7 +603,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Report the marks that had no effect, and the migration problems that Kafka's controller would have caused."""
-    from pykraft.testing import unused_marks
+    from pykraft.testing.plugin import unused_marks
 
     marked = (report for group in terminalreporter.stats.values() for report in group if hasattr(report, _UNUSED_MARKS))
     if lines := unused_marks.summary((report.nodeid, getattr(report, _UNUSED_MARKS)) for report in marked):

@@ -14,22 +14,22 @@ from weakref import WeakSet
 
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.config.setting_text import setting_texts
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.errors import PykraftError
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.readiness import FIRST_METADATA_TIMEOUT_S, STARTED, ClusterBroker, wait_usable
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing.blocks import explained_block
-from pykraft.testing.broker_properties import voters_of
-from pykraft.testing.controller_handle import Controller
-from pykraft.testing.handle import Handle, group_of
-from pykraft.testing.quorum_handle import Quorum
-from pykraft.testing.recorded_broker import DEFAULT_LISTENER, RecordedBrokerSpec
-from pykraft.testing.replay_handle import NO_ZOOKEEPER_MODE, Replay, broker_place, last_image
-from pykraft.testing.simulated_group import free_broker_ids
-from pykraft.testing.start import controller as run_controller
+from pykraft.testing.controllers.broker_properties import voters_of
+from pykraft.testing.controllers.controller_handle import Controller
+from pykraft.testing.controllers.handle import Handle, group_of
+from pykraft.testing.controllers.quorum_handle import Quorum
+from pykraft.testing.controllers.simulated_group import free_broker_ids
+from pykraft.testing.controllers.start import controller as run_controller
+from pykraft.testing.replays.recorded_broker import DEFAULT_LISTENER, RecordedBrokerSpec
+from pykraft.testing.replays.replay_handle import NO_ZOOKEEPER_MODE, Replay, broker_place, last_image
 
 T = TypeVar("T", "KafkaCluster", ZooKeeperNode)
 Start: TypeAlias = Callable[..., AbstractContextManager[T]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from pykraft.faults.errors import FaultError
-from pykraft.testing.cluster_topics import check_topics
+from pykraft.testing.clusters.cluster_topics import check_topics
 from pykraft.zookeeper.fake import small_cluster
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 

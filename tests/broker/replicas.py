@@ -10,10 +10,10 @@ from pykraft.broker.state import BrokerState
 from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import encode_batch, stamped
 from pykraft.broker.storage.replica_log import Storage
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import Release
-from pykraft.image.model import PartitionRegistration
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.model import PartitionRegistration
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.partition_record import PartitionRecord

@@ -15,7 +15,7 @@ import trio
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.broker.state import SimulatedBrokerError
-from pykraft.log.batch import iter_headers
+from pykraft.core.log.batch import iter_headers
 from pykraft.protocol import frame
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message

@@ -11,7 +11,7 @@ from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
-from pykraft.log.batch import read_header
+from pykraft.core.log.batch import read_header
 from tests.client_libraries.raw_records import batch
 
 CONFIG = LogConfig(is_compacted=True)

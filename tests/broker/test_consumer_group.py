@@ -14,10 +14,10 @@ from pykraft.broker.patterns.matching import matching
 from pykraft.broker.patterns.syntax import PATTERN_INSTRUCTIONS_MAX, compile_pattern
 from pykraft.config.errors import ConfigError
 from pykraft.conformance.endpoint.messages import message
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import RELEASES, Release
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import TopicImage
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import RELEASES, Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import TopicImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription

@@ -8,7 +8,7 @@ from pykraft.broker.replication.fetch_session import FetchSession, fetch_respons
 from pykraft.broker.replication.partition_read import Fetcher
 from pykraft.broker.replication.session_cache import FetchSessionCache, next_epoch
 from pykraft.broker.storage.record_batch import Marker, encode_batch
-from pykraft.image.model import ResourceType, TopicPartition
+from pykraft.core.image.model import ResourceType, TopicPartition
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic, ForgottenTopic
 from pykraft.protocol.records.config_record import ConfigRecord

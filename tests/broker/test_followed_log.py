@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pykraft.broker.metadata.followed_log import FollowedLog
-from pykraft.log.batch import encode_batch
+from pykraft.core.log.batch import encode_batch
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord

@@ -3,7 +3,7 @@
 import pytest
 
 from pykraft.broker.controller_client.forwarder import FORWARDABLE
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.protocol.api import releases
 from pykraft.server.registry import handler
 

@@ -17,8 +17,8 @@ from pykraft.broker.storage.log_validator import LogConfig, validate
 from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
-from pykraft.image.model import PartitionRegistration, TopicPartition
-from pykraft.log.batch import read_header
+from pykraft.core.image.model import PartitionRegistration, TopicPartition
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.messages import alter_partition_response
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import PartitionData

@@ -9,8 +9,8 @@ from pykraft.broker.settings import check_settings
 from pykraft.broker.storage import compression
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.config.errors import ConfigError
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import delete_records_request as deletion
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData

@@ -8,7 +8,7 @@ import pytest
 from pykraft.broker.network.connection_quota import ConnectionQuota
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.messages import message
-from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.security.login_contexts import PLAIN_MODULE, SCRAM_MODULE

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from pykraft.broker.replication.log_dirs import LogDirs
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.partition_record import PartitionRecord
 from tests.broker.replicas import TOPIC_ID, Broker, error_of, write

@@ -14,12 +14,12 @@ from pykraft.broker.storage.compression import Compression
 from pykraft.broker.storage.log_validator import LogConfig, is_transactional, only_batch, validate
 from pykraft.broker.storage.record_batch import decode_records, read_records, split_batches, summarize
 from pykraft.conformance.endpoint.generator.batches import batch_of, record, sized, varint
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.effective import BrokerConfigs, broker_configs, topic_defaults
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import RELEASES, Release
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.batch import check_crc, read_header
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.effective import BrokerConfigs, broker_configs, topic_defaults
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import RELEASES, Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.protocol.varint import varint as unsigned_varint
 from tests.broker.replicas import error_of

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from pykraft.broker.replication.partition import Presence
 from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import Marker, encode_batch
-from pykraft.log.errors import CorruptBatchError
+from pykraft.core.log.errors import CorruptBatchError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_partition_response
 from pykraft.protocol.messages.fetch_request import FetchPartition

@@ -6,7 +6,7 @@ from pykraft.broker.storage import producer_state
 from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
-from pykraft.log.batch import read_header
+from pykraft.core.log.batch import read_header
 from tests.broker.replicas import error_of
 
 OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"

@@ -12,7 +12,7 @@ from pykraft.broker.storage.record_batch import Marker, decode_records, encode_b
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.broker.storage.retention import retained_offset, retained_offset_by_batch
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
-from pykraft.log.batch import read_header
+from pykraft.core.log.batch import read_header
 from tests.broker.replicas import Host, batch, replica
 from tests.support.profile import seeds
 from tests.support.work import steps_of

@@ -8,9 +8,9 @@ import trio
 from pykraft.broker.replication.follower_session import FetchSettings
 from pykraft.broker.replication.replica_manager import wait_for, wait_for_commits
 from pykraft.broker.replication.replica_reports import IsrChanges
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import ResourceType, TopicPartition
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.model import ResourceType, TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_partition_response as altered
 from pykraft.protocol.messages.fetch_request import FetchPartition

@@ -10,8 +10,8 @@ from pykraft.broker.replication.isr import alter_partition_request
 from pykraft.broker.replication.partition import Presence, SimulatedPartition
 from pykraft.broker.replication.partition_read import PartitionRead
 from pykraft.broker.storage.replica_log import Storage
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration, TopicPartition
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import PartitionRegistration, TopicPartition
 from pykraft.protocol.frame import decode_request
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.produce_request import PartitionProduceData

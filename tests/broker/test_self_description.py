@@ -15,7 +15,7 @@ from pykraft.broker.broker import clients_of
 from pykraft.broker.unsupported import REJECTED_APIS
 from pykraft.config.errors import ConfigError
 from pykraft.conformance.endpoint.messages import BROKER_RESOURCE, message
-from pykraft.controller.configs.effective import ConfigSource
+from pykraft.core.controller.configs.effective import ConfigSource
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.testing import cluster

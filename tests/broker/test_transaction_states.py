@@ -8,7 +8,7 @@ from pykraft.broker.storage.record_batch import Record
 from pykraft.broker.transactions.records import decode_record, encode_record
 from pykraft.broker.transactions.transaction import Producer, State, Transaction
 from pykraft.broker.transactions.transaction_table import TransactionTable
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode as E
 
 LAST = Producer(1, 32766)

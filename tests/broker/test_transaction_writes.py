@@ -3,7 +3,7 @@
 from itertools import count
 
 from pykraft.broker.transactions.transaction import State
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.simulator.replication.cluster import FaultyCluster, brokers_config
 from pykraft.simulator.replication.controller import TOPIC
 from pykraft.simulator.replication.world import World

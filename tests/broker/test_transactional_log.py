@@ -6,8 +6,8 @@ import pytest
 
 from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, read_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
-from pykraft.controller.errors import ApiError
-from pykraft.log.batch import read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.errors import ErrorCode
 
 

@@ -8,8 +8,8 @@ from pykraft.chaos.catch_up import CatchUp, Phase
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.consumers import Fetched
 from pykraft.chaos.recorder import Recorder
-from pykraft.image.model import TopicPartition
-from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.core.image.model import TopicPartition
+from pykraft.core.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import encode_request, encode_response
 from pykraft.protocol.messages.produce_response import (
@@ -18,7 +18,7 @@ from pykraft.protocol.messages.produce_response import (
     TopicProduceResponse,
 )
 from pykraft.protocol.messages.request_header import RequestHeaderData
-from pykraft.testing.chaos.injector import InjectedFault
+from pykraft.testing.clusters.chaos.injector import InjectedFault
 from tests.chaos.wire import produce_request_of
 
 ID = b"i" * 16

@@ -38,8 +38,8 @@ PROVOCATIONS = [
     ids=lambda case: "-".join(case[1:5]),
 )
 def test_chaos_findings_match_the_events_logged_by_the_application(tmp_path, monkeypatch, case):
-    monkeypatch.setattr("pykraft.testing.chaos.run.OUTPUT_QUIET_S", 3)
-    monkeypatch.setattr("pykraft.testing.chaos.input_writer.WRITE_S", 60)
+    monkeypatch.setattr("pykraft.testing.clusters.chaos.run.OUTPUT_QUIET_S", 3)
+    monkeypatch.setattr("pykraft.testing.clusters.chaos.input_writer.WRITE_S", 60)
     faults = f.MoveLeader(), f.On(rule={"api": "Produce", "lose_response": True, "nth": 3})
     schedule = Schedule("short", "", 3, tuple(Step(0, each) for each in faults))
     options = {"seed": None, "schedule": schedule, "exactly_once": False, "catch_up_s": 120}

@@ -12,7 +12,7 @@ from pykraft.chaos import faults as f
 from pykraft.chaos import remedies
 from pykraft.chaos.schedule import Schedule, Step
 from pykraft.testing import FaultError, cluster
-from pykraft.testing.records import partition_of
+from pykraft.testing.clusters.records import partition_of
 from tests.chaos.accounts.generated import HERE, Case, run
 from tests.chaos.wire import PATIENT, until
 from tests.support.command import PYKRAFT
@@ -101,7 +101,7 @@ def test_the_rebalance_fault_revokes_a_live_members_partitions_and_returns_them(
 
 def test_generated_input_records_can_have_a_key_headers_and_a_binary_value(c, tmp_path, monkeypatch):
     # Otherwise all four keys may select partitions that the consumer has not fetched yet.
-    monkeypatch.setattr("pykraft.testing.chaos.input_writer.POSITIONING_S", -1)
+    monkeypatch.setattr("pykraft.testing.clusters.chaos.input_writer.POSITIONING_S", -1)
     (tmp_path / "order.avro").write_bytes(b"\0\0\0\0\1\x1e{id}")
     shape = {"input_key": "{uuid}", "input_headers": {"type": "order"}, "input_file": tmp_path / "order.avro"}
     stored = []

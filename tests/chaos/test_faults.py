@@ -14,7 +14,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.testing import FaultError, SimulatedBroker, async_cluster, cluster
-from pykraft.testing.chaos.effects import FaultEffects
+from pykraft.testing.clusters.chaos.effects import FaultEffects
 from tests.chaos.wire import (
     PATIENT,
     commit,

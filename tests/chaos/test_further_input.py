@@ -17,8 +17,8 @@ from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
 from pykraft.chaos.service import Service
 from pykraft.chaos.tokens import Input, Tokens
 from pykraft.chaos.verdict import verdict
-from pykraft.image.model import TopicPartition
-from pykraft.log.batch import encode_batch, read_header
+from pykraft.core.image.model import TopicPartition
+from pykraft.core.log.batch import encode_batch, read_header
 from pykraft.protocol.api import response_class
 from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
 from tests.chaos.constructed import ID, Wire

@@ -13,8 +13,8 @@ from pykraft.chaos.ranges import Ranges
 from pykraft.chaos.topic_writes import TopicWrites
 from pykraft.chaos.transactions import Transactions
 from pykraft.chaos.writes import Attempt, Fingerprints, PartitionWrites
-from pykraft.image.model import TopicPartition
-from pykraft.log.batch import (
+from pykraft.core.image.model import TopicPartition
+from pykraft.core.log.batch import (
     HEADER_SIZE,
     LOG_APPEND_TIME_ATTRIBUTE,
     TRANSACTIONAL_ATTRIBUTE,

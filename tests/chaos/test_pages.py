@@ -4,11 +4,11 @@ import pytest
 from confluent_kafka import Producer
 
 from pykraft.testing import cluster
-from pykraft.testing.cluster_handle import faults_of
-from pykraft.ui.clients_page import clients_page
-from pykraft.ui.elements import to_html
-from pykraft.ui.frame_table import frame_tables
-from pykraft.ui.record_text import data_text
+from pykraft.testing.clusters.cluster_handle import faults_of
+from pykraft.toolkit.ui.clients_page import clients_page
+from pykraft.toolkit.ui.elements import to_html
+from pykraft.toolkit.ui.frame_table import frame_tables
+from pykraft.toolkit.ui.record_text import data_text
 from tests.chaos.wire import commit, coordinator, produce, until
 
 

@@ -9,10 +9,10 @@ from pykraft.chaos.recorded import recorded_schedule
 from pykraft.chaos.schedule import load_schedule
 from pykraft.cli.main import main
 from pykraft.testing import cluster
-from pykraft.testing.chaos.schedule_runner import ScheduleRunner
-from pykraft.testing.cluster_handle import faults_of
+from pykraft.testing.clusters.chaos.schedule_runner import ScheduleRunner
+from pykraft.testing.clusters.cluster_handle import faults_of
 from tests.chaos.wire import PATIENT
-from tests.log_tools.samples import DATA
+from tests.toolkit.log.samples import DATA
 
 INCIDENT = DATA / "incident/follower"
 WAIT_S = 60

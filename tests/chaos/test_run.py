@@ -15,9 +15,9 @@ from pykraft.chaos import faults as f
 from pykraft.chaos.report import junit_xml
 from pykraft.chaos.schedule import Schedule, Step, load_schedule
 from pykraft.testing import ChaosError, FaultError, WaitTimeoutError, async_cluster, cluster
-from pykraft.testing.chaos.input_writer import InputWriter
-from pykraft.testing.chaos.run import ChaosDriver
-from pykraft.testing.chaos.schedule_runner import ScheduleRunner
+from pykraft.testing.clusters.chaos.input_writer import InputWriter
+from pykraft.testing.clusters.chaos.run import ChaosDriver
+from pykraft.testing.clusters.chaos.schedule_runner import ScheduleRunner
 from tests.chaos.wire import PATIENT, commit, coordinator, fetch, produce, produce_request_of, send, until
 from tests.support.command import PYKRAFT
 
@@ -185,7 +185,7 @@ def test_a_chaos_run_is_inconclusive_without_traffic_an_effective_fault_or_a_rec
     partly = report_of(c, write, endless(*idle, slow).lasting(0))
     assert (partly.no_verdict, [each.name for each in partly.faults if each.took_effect]) == (None, ["slow"])
     assert all(each in str(partly) for each in ("1 fault in", "misspelt"))
-    monkeypatch.setattr("pykraft.testing.chaos.effects.FaultEffects.heal", never_heal)
+    monkeypatch.setattr("pykraft.testing.clusters.chaos.effects.FaultEffects.heal", never_heal)
     for reason, report in (void | {"did not heal": report_of(c, write)}).items():
         assert reason in report.no_verdict
         assert {each.result for each in report.checks} == {"not_checked"}
@@ -214,7 +214,7 @@ def serve(c, monkeypatch, tmp_path):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(ScheduleRunner, "run", lambda _: c.wait_records("t", count=3, timeout_s=60))
-    monkeypatch.setattr("pykraft.testing.chaos.input_writer.WRITE_S", 60)
+    monkeypatch.setattr("pykraft.testing.clusters.chaos.input_writer.WRITE_S", 60)
 
     def serve(process, **options):
         def catch_up(driver, original=ChaosDriver._catch_up):
@@ -274,7 +274,7 @@ def test_input_records_that_are_missing_or_repeated_in_the_output_file_are_repor
     ],
 )
 def test_an_output_without_any_input_record_ids_gives_no_verdict(serve, monkeypatch, options, reason):
-    monkeypatch.setattr("pykraft.testing.chaos.output_reader.COMMAND_BYTES_MAX", 1000)
+    monkeypatch.setattr("pykraft.testing.clusters.chaos.output_reader.COMMAND_BYTES_MAX", 1000)
     assert reason in serve(len, **options).no_verdict
 
 
@@ -327,7 +327,7 @@ def test_the_stall_check_sends_extra_input_to_distinguish_a_hung_service_from_an
 
 
 def test_a_chaos_run_is_inconclusive_if_the_service_never_fetches_the_input_topic(c, serve, monkeypatch):
-    monkeypatch.setattr("pykraft.testing.chaos.input_writer.POSITIONING_S", 0)
+    monkeypatch.setattr("pykraft.testing.clusters.chaos.input_writer.POSITIONING_S", 0)
     c.create_topic("other", assignments=[[1]])
     c.produce("other", "a")
     assert "never fetched" in report_of(c, lambda: fetch(c.broker(1), topic="other"), input="t").no_verdict

@@ -17,9 +17,9 @@ from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
 from pykraft.chaos.ledger import Handover, Occasion
 from pykraft.chaos.tokens import Input, Tally, Tokens
 from pykraft.chaos.verdict import verdict
+from pykraft.core.image.model import TopicPartition
+from pykraft.core.log.batch import read_header
 from pykraft.faults.fields import Fields
-from pykraft.image.model import TopicPartition
-from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey, request_class, response_class
 from tests.chaos.constructed import ID, KEY, NAME, SILENCE, Wire, injected
 

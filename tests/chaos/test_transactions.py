@@ -81,7 +81,9 @@ def test_a_fault_can_target_the_transaction_coordinator_only_after_a_transaction
 def test_an_unfinished_transaction_is_reported_as_left_open_and_not_as_a_stall(c, monkeypatch):
     monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
     producer, ready = started(c, "{shop}"), Event()
-    monkeypatch.setattr("pykraft.testing.chaos.schedule_runner.ScheduleRunner.run", lambda _: ready.wait(TIMEOUT_S))
+    monkeypatch.setattr(
+        "pykraft.testing.clusters.chaos.schedule_runner.ScheduleRunner.run", lambda _: ready.wait(TIMEOUT_S)
+    )
     with pytest.raises(ChaosError) as raised, c.chaos(schedule=ENDLESS, catch_up_s=0) as run:  # noqa: PT012 - one run
         begin(producer, b"a").commit_transaction(TIMEOUT_S)
         begin(producer, b"b")

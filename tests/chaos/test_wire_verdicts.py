@@ -73,7 +73,7 @@ def test_chaos_reports_real_duplicates_and_stalls_but_not_correct_clients_with_s
     done = Event()
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
-    monkeypatch.setattr("pykraft.testing.chaos.schedule_runner.ScheduleRunner.run", lambda _: done.wait(120))
+    monkeypatch.setattr("pykraft.testing.clusters.chaos.schedule_runner.ScheduleRunner.run", lambda _: done.wait(120))
     with cluster(1, broker_session_timeout_ms=600_000) as c:
         c.create_topic("t")
         with suppress(ChaosError), c.chaos(schedule=Schedule("calm", "", 0, ()), catch_up_s=0) as run:

@@ -7,12 +7,13 @@ import tarfile
 
 import pytest
 
-from pykraft.cli import file_kinds, main
+from pykraft.cli import main
 from pykraft.cli.completion import load_all, subparsers
+from pykraft.cli.shared import file_kinds
 from pykraft.faults.errors import FaultError
 from pykraft.faults.requests import error_named
-from tests.log_tools.samples import DATA
 from tests.support.command import DEADLINE_S, PYKRAFT
+from tests.toolkit.log.samples import DATA
 
 LOG = DATA / "incident/follower"
 

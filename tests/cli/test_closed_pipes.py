@@ -11,9 +11,9 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from pykraft.testing import controller
-from tests.log_tools.samples import CONTROLLER_DATA
 from tests.support.command import DEADLINE_S, PYKRAFT
 from tests.support.waiting import until
+from tests.toolkit.log.samples import CONTROLLER_DATA
 
 pytestmark = pytest.mark.integration
 

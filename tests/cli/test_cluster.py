@@ -17,9 +17,9 @@ from pykraft.cli.main import main
 from pykraft.journal.file import read_journal
 from pykraft.testing.http.brokers import BROKERS
 from tests.client_libraries.factories import Clients
-from tests.log_tools.samples import CONTROLLER_DATA
 from tests.support.command import PYKRAFT, send, started
 from tests.support.waiting import until
+from tests.toolkit.log.samples import CONTROLLER_DATA
 
 pytestmark = pytest.mark.integration
 
@@ -207,9 +207,9 @@ main(sys.argv[1:])
         running.line()
         print(file=running.process.stdin, flush=True)
         modules = set(running.line().split())
-    assert "pykraft.testing.cluster_handle" in modules
+    assert "pykraft.testing.clusters.cluster_handle" in modules
     libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing"]
-    packages = ["conformance", "lab", "ui.page_process", "server.migration", "testing.chaos.run"]
+    packages = ["conformance", "lab", "toolkit.ui.page_process", "server.migration", "testing.clusters.chaos.run"]
     assert modules & {*libraries, *(f"pykraft.{name}" for name in packages)} == set()
 
 

@@ -13,8 +13,8 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.gate import Gate
 from pykraft.protocol.errors import ErrorCode
 from pykraft.security.client import ClientSecurity
-from pykraft.server.proxy.relay import Route, run_proxy
 from pykraft.testing import Controller, controller
+from pykraft.toolkit.proxy.relay import Route, run_proxy
 from tests.security.certificates import key_file, trust_file
 from tests.security.sasl_listeners import ADMINS, PLAIN, sasl
 from tests.server.client import connected, create

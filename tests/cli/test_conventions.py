@@ -9,8 +9,8 @@ import re
 import pytest
 
 from pykraft.cli import main
-from pykraft.cli.common import run, table
 from pykraft.cli.completion import load_all, subparsers
+from pykraft.cli.shared.common import run, table
 
 PARSER = main.make_parser(main.COMMANDS)
 load_all(PARSER)

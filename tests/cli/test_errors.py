@@ -4,9 +4,9 @@ import sys
 
 import pytest
 
-from pykraft.cli.common import UsageError, run
+from pykraft.cli.shared.common import UsageError, run
+from pykraft.core.migration.states import IllegalTransitionError
 from pykraft.errors import MissingExtraError, require_extra
-from pykraft.migration.states import IllegalTransitionError
 
 
 def raising(error):

@@ -14,9 +14,9 @@ import pytest
 from pykraft.cli.log import edit
 from pykraft.cli.main import main
 from pykraft.testing import controller
-from tests.log_tools.logs import UNCHECKED, Log, topic
-from tests.log_tools.samples import CONTROLLER_DATA
 from tests.support.command import DEADLINE_S, PYKRAFT
+from tests.toolkit.log.logs import UNCHECKED, Log, topic
+from tests.toolkit.log.samples import CONTROLLER_DATA
 
 pytestmark = pytest.mark.integration
 

@@ -14,9 +14,9 @@ import pytest
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.cli.main import main
-from tests.log_tools.samples import DATA
 from tests.support.command import started
 from tests.support.waiting import until
+from tests.toolkit.log.samples import DATA
 
 TIMEOUT_S: Final = 30
 

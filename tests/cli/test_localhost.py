@@ -11,10 +11,10 @@ from pykraft.common.address import HostPort
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.transport import BlockingConnection
-from tests.log_tools.samples import CONTROLLER_DATA
 from tests.support import hosts_file
 from tests.support.command import DEADLINE_S, started
 from tests.support.proxies import behind_closed_proxy
+from tests.toolkit.log.samples import CONTROLLER_DATA
 
 pytestmark = pytest.mark.integration
 

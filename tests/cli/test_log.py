@@ -12,9 +12,10 @@ import pytest
 
 from pykraft.cli.log import SUBCOMMANDS
 from pykraft.cli.main import main
-from pykraft.log_tools.reader import StoredLog
-from pykraft.log_tools.verify import UNFINISHED
-from tests.log_tools.samples import (
+from pykraft.toolkit.log.checks.verify import UNFINISHED
+from pykraft.toolkit.log.files.reader import StoredLog
+from tests.support.command import PYKRAFT
+from tests.toolkit.log.samples import (
     CONTROLLER_DATA,
     CONTROLLER_LOG,
     RELEASES,
@@ -23,7 +24,6 @@ from tests.log_tools.samples import (
     recorded,
     recorded_text,
 )
-from tests.support.command import PYKRAFT
 
 TIMEOUT_S = 60
 MIDWAY = "2026-11-21T09:57:55"

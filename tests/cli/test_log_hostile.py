@@ -22,9 +22,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pykraft.cli.main import main
-from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, batch_crc, iter_headers
-from tests.log_tools.samples import CONTROLLER_DATA, CONTROLLER_LOG, RELEASES, SEGMENT, recorded
+from pykraft.core.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, batch_crc, iter_headers
 from tests.support.profile import MANY_EXAMPLES
+from tests.toolkit.log.samples import CONTROLLER_DATA, CONTROLLER_LOG, RELEASES, SEGMENT, recorded
 
 EXAMPLES: Final = 2_000 if MANY_EXAMPLES else 40
 BATCHES_MAX: Final = 30

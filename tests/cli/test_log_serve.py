@@ -9,9 +9,9 @@ from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.cli.main import main
 from pykraft.common.address import HostPort
 from pykraft.journal.file import read_journal
-from tests.log_tools.samples import CONTROLLER_DATA, DATA
 from tests.support.command import send, started
 from tests.support.proxies import open_directly
+from tests.toolkit.log.samples import CONTROLLER_DATA, DATA
 
 pytestmark = pytest.mark.integration
 

@@ -20,20 +20,15 @@ import pykraft.testing
 from pykraft.cli.main import main
 from pykraft.client.metadata_log import LogReader
 from pykraft.client.quorum import connected_to_leader
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ZkMigrationState
-from pykraft.image.snapshot import snapshot_records
-from pykraft.log.batch import encode_batch
-from pykraft.log.checkpoint import CheckpointWriter
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.reader import StoredLog
-from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.migration_tools import zk_survey as survey
-from pykraft.migration_tools.leaders_log import CONTROLLER_TIMEOUT_S, LeadersLog
-from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, metrics
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ZkMigrationState
+from pykraft.core.image.snapshot import snapshot_records
+from pykraft.core.log.batch import encode_batch
+from pykraft.core.log.checkpoint import CheckpointWriter
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.migration.states import ZkMigrationLeadershipState
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
@@ -45,9 +40,14 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.testing import ControllerError
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.records.image_json import image_to_json
+from pykraft.toolkit.migration.log_history.leaders_log import CONTROLLER_TIMEOUT_S, LeadersLog
+from pykraft.toolkit.migration.progress import zk_survey as survey
+from pykraft.toolkit.migration.progress.status import StatusFacts, ZooKeeperFacts, metrics
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.port import ANY_VERSION, SetData
-from tests.migration.migrating_controller import load, make
+from tests.core.migration.migrating_controller import load, make
 from tests.zookeeper.fixture_trees import tree
 
 NODE_ID = 3000

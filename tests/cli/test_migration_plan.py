@@ -14,15 +14,15 @@ import pytest
 
 from pykraft.cli.main import main
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.migration_tools import zk_survey
-from pykraft.migration_tools.orchestrator.first_plan import first_plan
-from pykraft.migration_tools.orchestrator.plan import parse_plan
+from pykraft.toolkit.migration.orchestrator.plans.first_plan import first_plan
+from pykraft.toolkit.migration.orchestrator.plans.plan import parse_plan
+from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.transport import broker_of
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 from pykraft.zookeeper.port import ANY_VERSION, SetData
 from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration
-from tests.migration_tools.orchestrator.generated_clusters import ACL_AUTHORIZER, PLAIN, SCRAM, STANDARD_AUTHORIZER
+from tests.toolkit.migration.orchestrator.generated_clusters import ACL_AUTHORIZER, PLAIN, SCRAM, STANDARD_AUTHORIZER
 
 BROKER = f"""\
 zookeeper.connect=zk:2181

@@ -24,16 +24,16 @@ import trio
 import pykraft.testing
 from pykraft.cli.main import main
 from pykraft.cli.migration.run import prompt
-from pykraft.migration_tools import zk_survey as survey
-from pykraft.migration_tools.orchestrator import node_files
-from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.lock import MigrationLock
-from pykraft.migration_tools.orchestrator.node_properties import Mode
-from pykraft.migration_tools.orchestrator.plan import PlanError, parse_plan
-from pykraft.migration_tools.orchestrator.runner import ApprovalRequest
-from pykraft.migration_tools.orchestrator.znodes import LOCK, REPORTS, ROOT, SharedState
-from pykraft.migration_tools.orchestrator.zookeeper_handback import release
 from pykraft.testing import simulated_brokers
+from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import release
+from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
+from pykraft.toolkit.migration.orchestrator.coordination.lock import MigrationLock
+from pykraft.toolkit.migration.orchestrator.coordination.znodes import LOCK, REPORTS, ROOT, SharedState
+from pykraft.toolkit.migration.orchestrator.plans import node_files
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode
+from pykraft.toolkit.migration.orchestrator.plans.plan import PlanError, parse_plan
+from pykraft.toolkit.migration.orchestrator.runner import ApprovalRequest
+from pykraft.toolkit.migration.progress import zk_survey as survey
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
@@ -41,7 +41,7 @@ from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
 from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration
-from tests.migration.migrating_controller import make
+from tests.core.migration.migrating_controller import make
 from tests.support import operating
 
 PLAN: Final = """
@@ -437,7 +437,7 @@ def test_json_output_lists_a_dry_runs_planned_changes_and_a_real_runs_outcome(op
 def test_a_rehearsal_leaves_the_real_zookeeper_and_properties_files_unchanged(
     operator: Operator, zookeeper: FakeZooKeeper, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pykraft.migration_tools.orchestrator.runner.POLL_INTERVAL_S", 0.01)
+    monkeypatch.setattr("pykraft.toolkit.migration.orchestrator.runner.POLL_INTERVAL_S", 0.01)
     before = {name: node.data for name, node in zookeeper.tree.nodes.items()}
     code, printed = operator("rehearse", "--until", "dual-write", "--timeout", "60")
     assert code == 0, printed

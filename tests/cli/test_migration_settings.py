@@ -6,10 +6,10 @@ from contextlib import asynccontextmanager
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.migration_tools import zk_survey
 from pykraft.testing import controller, small_zookeeper
+from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.zookeeper.port import ANY_VERSION, SetData
-from tests.migration.migrating_controller import make
+from tests.core.migration.migrating_controller import make
 
 UNCLEAN = "unclean.leader.election.enable"
 PLAN = """\

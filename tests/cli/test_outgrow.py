@@ -13,9 +13,9 @@ from pykraft.cli.main import main
 from pykraft.client import handover as outgrow
 from pykraft.client.handover import ClusterFacts, Turn, next_step, read_facts
 from pykraft.client.quorum import NodeRequestError
+from pykraft.core.raft import voter_changes
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import Feature
-from pykraft.raft import voter_changes
 from pykraft.testing import Controller, controller, serve_controller, simulated_brokers
 from tests.security.sasl_listeners import ADMIN, sasl
 from tests.server.client import connected, register

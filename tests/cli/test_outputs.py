@@ -8,7 +8,7 @@ import pytest
 
 from pykraft.cli import main as cli
 from pykraft.cli.completion import load_all, subparsers
-from pykraft.cli.outputs import REPLACING
+from pykraft.cli.shared.outputs import REPLACING
 from pykraft.common.ports import HeldPort
 
 STORED = Path(__file__).parents[1] / "data/stored"

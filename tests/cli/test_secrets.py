@@ -8,12 +8,10 @@ import stat
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.controller.secrets import is_secret_config
-from pykraft.image.model import ResourceType
-from pykraft.journal.anonymise import anonymised
+from pykraft.core.controller.secrets import is_secret_config
+from pykraft.core.image.model import ResourceType
+from pykraft.core.migration.znode_secrets import znode_text
 from pykraft.journal.request import Request
-from pykraft.log_tools.anonymise import Names
-from pykraft.migration.znode_secrets import znode_text
 from pykraft.protocol.api import record_class
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.frame import encode_request
@@ -25,12 +23,14 @@ from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.testing import replay
+from pykraft.toolkit.log.editing.anonymise import Names
+from pykraft.toolkit.log.editing.anonymise_journal import anonymised
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.znodes import ZnodeError, decode_config, encode_config
-from tests.log_tools.samples import SEGMENT, batches, leader_change
 from tests.protocol.strategies import marked
 from tests.support.command import started
 from tests.support.in_process import in_memory_zookeeper, run
+from tests.toolkit.log.samples import SEGMENT, batches, leader_change
 
 SECRETS = {"listener.name.x.ssl.truststore.password": "918273", "plugin.basic.auth.user.info": "564738"}
 CONFIGS = {**SECRETS, "max.connections.per.ip.overrides": "10.1.2.3:5,[fe80::7]:6", "log.cleaner.threads": "47"}

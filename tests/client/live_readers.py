@@ -11,13 +11,13 @@ import msgspec
 import pykraft
 from pykraft.cli.main import main
 from pykraft.common.address import HostPort
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.lab.process import EventProcess
-from pykraft.log_tools.keyframes import History
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQuotasResponseData
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.create_acls_response import CreateAclsResponseData
+from pykraft.toolkit.log.timeline.keyframes import History
 from pykraft.transport import BlockingConnection, FrameError
 from tests.support import waiting
 from tests.support.command import PYKRAFT

@@ -13,7 +13,7 @@ from pykraft.cli.main import main
 from pykraft.client import live_log, log_copy
 from pykraft.client.live_log import LiveLog
 from pykraft.client.log_copy import CopyError, LogCopy
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import LeaderIdAndEpoch
 from pykraft.server import snapshots

@@ -3,7 +3,7 @@
 import warnings
 
 from pykraft.broker.storage.record_batch import decode_records, split_batches
-from pykraft.log.batch import read_header
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.list_offsets_request import (
     ListOffsetsPartition,

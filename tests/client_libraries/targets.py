@@ -4,12 +4,12 @@ from contextlib import ExitStack, contextmanager
 from itertools import count
 
 from pykraft.common.address import HostPort
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.errors import PykraftError
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.configs import KRAFT_AUTHORIZER
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.readiness import STARTED
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.messages.create_topics_request import (

@@ -4,9 +4,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from pykraft.controller.authorizer import CLUSTER_NAME, AclPermission
-from pykraft.controller.authorizer import AclOperation as Op
-from pykraft.controller.authorizer import AclResourceType as Kind
+from pykraft.core.controller.authorizer import CLUSTER_NAME, AclPermission
+from pykraft.core.controller.authorizer import AclOperation as Op
+from pykraft.core.controller.authorizer import AclResourceType as Kind
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from pykraft.broker.storage.record_batch import decode_records, split_batches
-from pykraft.log.batch import read_header
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_producers_request import DescribeProducersRequestData, TopicRequest
 from tests.client_libraries.outcomes import eventually

@@ -10,10 +10,10 @@ import pytest
 
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import Properties
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.journal import text
-from pykraft.journal.anonymise import anonymised
 from pykraft.journal.file import JournalError, read_journal
+from pykraft.toolkit.log.editing.anonymise_journal import anonymised
 from pykraft.zookeeper import jute
 
 JOURNAL = (Path(__file__).parents[1] / "data/stored/journal/1/controller.journal").read_bytes()

@@ -17,7 +17,7 @@ from pykraft.common import port_blocks
 from pykraft.common.address import HostPort
 from pykraft.common.port_blocks import BLOCK_SIZE, PORTS, RECENT_BLOCKS_MAX
 from pykraft.lab.ports import HOST, free_port
-from tests.log_tools.logs import INCIDENT
+from tests.toolkit.log.logs import INCIDENT
 
 NEIGHBOUR = """
 import socket, time

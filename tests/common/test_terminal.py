@@ -3,7 +3,7 @@
 import json
 import sys
 
-from pykraft.cli.common import UsageError, run, say, table
+from pykraft.cli.shared.common import UsageError, run, say, table
 from pykraft.common.terminal import escaped, show_status
 
 CONTROLS = "".join(map(chr, [*range(9), *range(11, 32), *range(0x7F, 0xA0), 0x202E, 0x2066]))

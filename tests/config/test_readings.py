@@ -6,7 +6,7 @@ import pykraft
 from pykraft import testing
 from pykraft.common.java.text import is_true
 from pykraft.config.values import is_enabled
-from pykraft.controller.configs.topic_values import topic_integer
+from pykraft.core.controller.configs.topic_values import topic_integer
 
 
 @pytest.mark.parametrize(

@@ -7,19 +7,19 @@ from pathlib import Path
 import pytest
 
 from pykraft import testing
-from pykraft.cli.controller_settings import configure as configure_controller
+from pykraft.cli.controller.settings import configure as configure_controller
 from pykraft.cli.main import main, parse
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import Properties, properties_text
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.effective import static_configs
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.migration_tools.findings import Severity
-from pykraft.migration_tools.orchestrator.node_files import NodeFile
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, SettingsError, differences
-from pykraft.migration_tools.orchestrator.plan import PlanError
-from pykraft.migration_tools.preflight_properties import check_properties
-from pykraft.migration_tools.setting_readers import ACL_AUTHORIZER, STANDARD_AUTHORIZER
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.effective import static_configs
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.toolkit.migration.findings import Severity
+from pykraft.toolkit.migration.orchestrator.plans.node_files import NodeFile
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, SettingsError, differences
+from pykraft.toolkit.migration.orchestrator.plans.plan import PlanError
+from pykraft.toolkit.migration.preflight.properties import check_properties
+from pykraft.toolkit.migration.settings.setting_readers import ACL_AUTHORIZER, STANDARD_AUTHORIZER
 from tests.config.providers import PROVIDERS
 
 QUORUM = {"controller.quorum.voters": "7@127.0.0.1:19093", "controller.listener.names": "CONTROLLER"}

@@ -17,7 +17,7 @@ import trio
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.log.meta_properties import read_meta_properties
+from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.protocol.uuids import random_uuid
 
 OBEYED = ("broker.heartbeat.interval.ms", "replica.lag.time.max.ms")

@@ -15,7 +15,7 @@ from pykraft.conformance.needs import Need
 from pykraft.conformance.report import Result
 from pykraft.conformance.runner import ATTEMPTS, Selection, run
 from pykraft.conformance.zk_broker.target import ZkBroker
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.conformance.blame import Changes
 from tests.conformance.simulated import SimulatedProcess

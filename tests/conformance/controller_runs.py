@@ -20,7 +20,7 @@ from pykraft.conformance.controller.target import RESPONSE_TIMEOUT_S, Controller
 from pykraft.conformance.report import Result
 from pykraft.conformance.runner import ATTEMPTS, Selection, run
 from pykraft.conformance.wire import CLIENT_ID
-from pykraft.controller.releases import RELEASES, Release
+from pykraft.core.controller.releases import RELEASES, Release
 from pykraft.faults.kinds import ON
 from pykraft.faults.requests import RequestRule
 from pykraft.protocol.api import ApiKey, api_name

@@ -5,7 +5,7 @@ import struct
 
 from crc32c import crc32c
 
-from pykraft.log.batch import iter_batches
+from pykraft.core.log.batch import iter_batches
 from pykraft.protocol.varint import varint
 
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from pykraft.conformance.case import FailedError, Group, Level, Option, SkippedError, expect, on
 from pykraft.conformance.report import Target
 from pykraft.conformance.wire import Sent
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 

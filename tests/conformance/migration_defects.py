@@ -8,11 +8,11 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from pykraft.conformance.broker.mutants import misreads
-from pykraft.image.model import ZkMigrationState
-from pykraft.migration import claim, preconditions, propagator
-from pykraft.migration.driver import MigrationDriver
-from pykraft.migration.states import Trigger, ZkMigrationLeadershipState
-from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.core.image.model import ZkMigrationState
+from pykraft.core.migration import claim, preconditions, propagator
+from pykraft.core.migration.driver import MigrationDriver
+from pykraft.core.migration.states import Trigger, ZkMigrationLeadershipState
+from pykraft.core.migration.zk_planner import ZkPlanner
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.server.migration import broker_channels, fenced_writes, jobs
 from pykraft.zookeeper import paths, znodes

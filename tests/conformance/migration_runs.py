@@ -16,7 +16,7 @@ from pykraft.conformance.controller.migration.steps import GROUP
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Result
 from pykraft.conformance.runner import Selection, run
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import Create, ZooKeeperPort
 from tools.manual.conformance_matrix import MIGRATION_SETTINGS

@@ -16,17 +16,17 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.conformance.broker.directories import stored_directory_id
 from pykraft.conformance.broker.target import RESPONSE_TIMEOUT_S
 from pykraft.conformance.case import Mutant
+from pykraft.core.image.metadata_version import MetadataVersion
 from pykraft.errors import root_causes
 from pykraft.faults.kinds import ON
 from pykraft.faults.requests import RequestFaults, request_rule
 from pykraft.faults.rule import Rules
 from pykraft.gate import Gate, NoResponseError
-from pykraft.image.metadata_version import MetadataVersion
 from pykraft.journal.request import Request
 from pykraft.lab.ports import is_open
 from pykraft.protocol.frame import encode_response
 from pykraft.protocol.uuids import random_uuid
-from pykraft.server.proxy.relay import Route, run_proxy
+from pykraft.toolkit.proxy.relay import Route, run_proxy
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.conformance.defects import Defect
 from tests.conformance.simulated_zk import ZkModeApis, zookeeper_session

@@ -12,8 +12,8 @@ from unittest.mock import patch
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.broker.clients import ClientService
-from pykraft.image.model import NO_LEADER, TopicPartition
-from pykraft.migration.propagator import LEADER_DURING_DELETE, RequestType
+from pykraft.core.image.model import NO_LEADER, TopicPartition
+from pykraft.core.migration.propagator import LEADER_DURING_DELETE, RequestType
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData

@@ -23,8 +23,8 @@ from msgspec.structs import replace
 
 from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.log.batch import iter_headers
-from pykraft.log.meta_properties import read_meta_properties
+from pykraft.core.log.batch import iter_headers
+from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request, encode_response
 from pykraft.protocol.messages import broker_registration_request as registration
 from pykraft.protocol.messages import fetch_request as fetch

@@ -13,7 +13,7 @@ from pykraft.conformance.case import KEEPS_OPEN, Case, Option
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.runner import Selection, run
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.faults.kinds import ON
 from tests.conformance import broker_runs as brokers
 from tests.conformance.blame import Changes

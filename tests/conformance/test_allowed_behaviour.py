@@ -10,7 +10,7 @@ import pytest
 import pykraft.testing
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.terminal import details
-from pykraft.controller.partition_change import PartitionChangeBuilder
+from pykraft.core.controller.partition_change import PartitionChangeBuilder
 from pykraft.protocol.messages.fetch_response import NodeEndpoint
 from tests.conformance.controller_runs import CASES, RELEASE, run_case
 from tests.conformance.history_runs import assert_no_failure, history_results

@@ -17,15 +17,15 @@ from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.runner import Selection, run
+from pykraft.core.log.batch import encode_batch, iter_batches
 from pykraft.faults.requests import RequestFaults, request_rule
 from pykraft.faults.rule import Rules
 from pykraft.gate import Gate
-from pykraft.log.batch import encode_batch, iter_batches
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
-from pykraft.server.proxy.relay import Route, run_proxy
+from pykraft.toolkit.proxy.relay import Route, run_proxy
 from tests.support.waiting import until
 
 RESPONSE_TIMEOUT_S: Final = 2.0

@@ -6,9 +6,9 @@ import pytest
 
 from pykraft.conformance.case import SkippedError
 from pykraft.conformance.controller.batches import read_batches
-from pykraft.log.batch import CONTROL_ATTRIBUTE, CRC_START, batch_crc
-from pykraft.log.errors import CorruptBatchError
-from pykraft.log.irregular import Irregularity
+from pykraft.core.log.batch import CONTROL_ATTRIBUTE, CRC_START, batch_crc
+from pykraft.core.log.errors import CorruptBatchError
+from pykraft.core.log.irregular import Irregularity
 from tests.conformance.irregular_logs import batch
 
 VALUES = [b"first", b"second"]

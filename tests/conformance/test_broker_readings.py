@@ -3,9 +3,9 @@
 import pytest
 
 from pykraft.conformance.controller.migration.znodes import Znodes
-from pykraft.migration_tools.znode_check.broker_readings import announced_entity, announced_resource
-from pykraft.migration_tools.znode_check.facts import DUAL_WRITTEN
-from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
+from pykraft.toolkit.migration.comparison.znode_check.broker_readings import announced_entity, announced_resource
+from pykraft.toolkit.migration.comparison.znode_check.facts import DUAL_WRITTEN
+from pykraft.toolkit.migration.comparison.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 CREDENTIAL = "salt=YQ==,stored_key=Yg==,server_key=Yw==,iterations=4096"

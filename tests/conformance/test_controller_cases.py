@@ -17,7 +17,7 @@ from pykraft.conformance.controller.target import SESSION_S, Controller
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.runner import ATTEMPTS
 from pykraft.conformance.terminal import details
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.protocol.api import ApiKey
 from tests.conformance import controller_runs
 from tests.conformance.blame import unrelated_to

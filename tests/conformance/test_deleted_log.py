@@ -8,7 +8,7 @@ from pykraft.conformance.controller.log_contents import leader_changes
 from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, MetadataLog
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Verdict
-from pykraft.log.batch import CONTROL_ATTRIBUTE, iter_batches
+from pykraft.core.log.batch import CONTROL_ATTRIBUTE, iter_batches
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from tests.conformance.controller_runs import CASES, RELEASE, run_case

@@ -13,7 +13,7 @@ from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import FailedError, on
 from pykraft.conformance.controller.partitions import expect_partition
 from pykraft.conformance.report import Verdict, outcome
-from pykraft.log.batch import encode_batch
+from pykraft.core.log.batch import encode_batch
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.fetch_response import PartitionData
 from tests.conformance.broker_runs import OTHER_TOPIC_DEFAULTS

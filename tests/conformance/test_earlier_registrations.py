@@ -7,8 +7,8 @@ import pytest
 import pykraft.testing
 from pykraft.conformance.controller.migration import steps
 from pykraft.conformance.report import Verdict
-from pykraft.controller import registration
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller import registration
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.handlers import broker_heartbeat, broker_registration
 from pykraft.zookeeper.fake.server import FakeZooKeeper

@@ -12,8 +12,8 @@ from pykraft.cli import main
 from pykraft.conformance.controller import metadata_log
 from pykraft.conformance.controller.histories import receiver
 from pykraft.conformance.report import Verdict
-from pykraft.controller import alter_configs, partition_change
-from pykraft.controller.releases import Release
+from pykraft.core.controller import alter_configs, partition_change
+from pykraft.core.controller.releases import Release
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
 from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord

@@ -13,13 +13,13 @@ from pykraft.conformance.controller.histories.generator import access, brokers, 
 from pykraft.conformance.controller.histories.generator.history import BROKERS, TIMEOUT_MS
 from pykraft.conformance.controller.metadata_log import MetadataLog
 from pykraft.conformance.report import Verdict, is_inconclusive
-from pykraft.controller import alter_partition
-from pykraft.controller.alter_configs import OpType
-from pykraft.controller.election import ElectionType
-from pykraft.controller.partition_change import PartitionChangeBuilder
-from pykraft.image.model import ConfigResource, ResourceType
-from pykraft.image.partition_merge import merge_partition
-from pykraft.image.records import partition_record
+from pykraft.core.controller import alter_partition
+from pykraft.core.controller.alter_configs import OpType
+from pykraft.core.controller.election import ElectionType
+from pykraft.core.controller.partition_change import PartitionChangeBuilder
+from pykraft.core.image.model import ConfigResource, ResourceType
+from pykraft.core.image.partition_merge import merge_partition
+from pykraft.core.image.records import partition_record
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages import assign_replicas_to_dirs_request as assignment
 from pykraft.protocol.messages.alter_client_quotas_request import (
@@ -335,7 +335,7 @@ def test_the_initial_state_of_a_partition_on_another_broker_is_checked(results_o
     def with_all_in_sync(**fields):
         return PartitionRecord(**fields | {"isr": fields["replicas"]})
 
-    monkeypatch.setattr("pykraft.controller.partitions.PartitionRecord", with_all_in_sync)
+    monkeypatch.setattr("pykraft.core.controller.partitions.PartitionRecord", with_all_in_sync)
     assert failed_ids(results_of(opening)) == {"C-GEN-282"}
 
 

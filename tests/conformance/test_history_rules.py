@@ -17,8 +17,8 @@ from pykraft.conformance.controller.histories.prediction import Rejection
 from pykraft.conformance.controller.histories.run import kept_across_failover
 from pykraft.conformance.controller.histories.state import State, own_image, topic_configs
 from pykraft.conformance.report import Verdict
-from pykraft.controller.releases import RELEASES
-from pykraft.image.model import DIRECTORY_LOST
+from pykraft.core.controller.releases import RELEASES
+from pykraft.core.image.model import DIRECTORY_LOST
 from pykraft.protocol.errors import ErrorCode
 from tests.conformance.history_runs import AUTHORIZER, assert_no_failure, history_results
 

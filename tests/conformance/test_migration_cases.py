@@ -24,8 +24,8 @@ from pykraft.conformance.controller.migration.steps import GROUP
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.terminal import details
-from pykraft.controller.mutation_quotas import ControllerMutationQuotas
-from pykraft.controller.releases import Release
+from pykraft.core.controller.mutation_quotas import ControllerMutationQuotas
+from pykraft.core.controller.releases import Release
 from pykraft.faults.kinds import ON
 from pykraft.protocol.api import ApiKey
 from pykraft.zookeeper.fake.server import FakeZooKeeper

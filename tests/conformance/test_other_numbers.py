@@ -8,8 +8,8 @@ from msgspec.structs import replace
 import pykraft.testing
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.terminal import details
-from pykraft.controller import fencing, partitions
-from pykraft.controller.heartbeats import BrokerControlState
+from pykraft.core.controller import fencing, partitions
+from pykraft.core.controller.heartbeats import BrokerControlState
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.server.handlers import broker_heartbeat, broker_registration
 from tests.conformance.controller_runs import CASES, FOLLOWERS, RELEASE, SNAPSHOTS, run_case

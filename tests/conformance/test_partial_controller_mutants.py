@@ -7,7 +7,7 @@ import pytest
 import pykraft.testing
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.terminal import details
-from pykraft.controller import fencing
+from pykraft.core.controller import fencing
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import CASES, RELEASE, run_case

@@ -12,7 +12,7 @@ from pykraft.cli import main
 from pykraft.conformance import reference
 from pykraft.conformance.pages.conversation import conversation
 from pykraft.conformance.report import Verdict
-from pykraft.ui.elements import to_html
+from pykraft.toolkit.ui.elements import to_html
 
 
 def report_file(directory, kind, name="mine"):

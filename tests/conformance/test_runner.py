@@ -14,7 +14,7 @@ from pykraft.conformance.case import FailedError, Group, Level, MissingApiError,
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import NO_CONNECTION, STALL_S, Selection, SelectionError, run
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from tests.conformance.blame import Changes
 from tests.conformance.made_up import GROUP, MUTANT, Nothing
 

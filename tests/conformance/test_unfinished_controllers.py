@@ -20,12 +20,12 @@ from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Verdict, load
 from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.terminal import details
+from pykraft.core.image.model import ResourceType
 from pykraft.faults.requests import RequestFaults, api_key, request_rule
 from pykraft.faults.rule import Rules
 from pykraft.gate import Gate
-from pykraft.image.model import ResourceType
 from pykraft.protocol.api import ApiKey, api_name, response_class
-from pykraft.server.proxy.relay import Route, run_proxy
+from pykraft.toolkit.proxy.relay import Route, run_proxy
 from tests.conformance.controller_runs import CASES, NEEDS_REAL_REJECTION, RELEASE, SESSION_MS, listing, offering
 from tests.conformance.irregular_logs import without_offset_deltas
 from tests.support.profile import NIGHTLY

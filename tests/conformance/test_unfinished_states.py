@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 import pykraft.testing
 from pykraft.conformance.terminal import details
-from pykraft.controller import fencing
-from pykraft.controller.heartbeats import BrokerHeartbeatManager
+from pykraft.core.controller import fencing
+from pykraft.core.controller.heartbeats import BrokerHeartbeatManager
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import CASES, RELEASE, run_case
 

@@ -8,7 +8,7 @@ import pytest
 import pykraft.testing
 from pykraft.cli import main
 from pykraft.conformance.controller import effects
-from pykraft.log.batch import encode_batch, iter_batches
+from pykraft.core.log.batch import encode_batch, iter_batches
 from pykraft.protocol.api import api_name
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord

@@ -26,5 +26,5 @@ def test_following_the_guide_adds_a_working_metadata_record_type(tmp_path: Path)
             printed.append(checkout.run(block.text))
     assert printed[0].count("pykraft/protocol/") == 3
     assert "passed" in printed[1]
-    checkout.run("python -m ruff check pykraft tests/image")
-    checkout.run("python -m ruff format --check pykraft tests/image")
+    checkout.run("python -m ruff check pykraft tests/core/image")
+    checkout.run("python -m ruff format --check pykraft tests/core/image")

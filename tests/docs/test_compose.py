@@ -9,12 +9,12 @@ from typing import Final
 
 import pytest
 
-from pykraft.cli.controller_settings import configure
+from pykraft.cli.container.volumes import OWN
+from pykraft.cli.controller.settings import configure
 from pykraft.cli.main import parse
 from pykraft.config.properties import Properties
-from pykraft.migration_tools.findings import Severity
-from pykraft.migration_tools.preflight_properties import check_properties
-from pykraft.server.container.volumes import OWN
+from pykraft.toolkit.migration.findings import Severity
+from pykraft.toolkit.migration.preflight.properties import check_properties
 from tests.docs.compose_file import BROKERS, FILE, SERVICES, mounted_files, start_order, volumes
 
 TIMEOUT_S: Final = 60

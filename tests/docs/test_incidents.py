@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from pykraft.log_tools.diagnosis.problems import KINDS, PROBLEM
+from pykraft.toolkit.log.diagnosis.problems import KINDS, PROBLEM
 
 PAGE = Path(__file__).parents[2] / "docs/reference/incidents.md"
 

@@ -1,4 +1,4 @@
-"""Each requirement in tests/migration/kip-866.md has a test, or a reason for having none.
+"""Each requirement in tests/core/migration/kip-866.md has a test, or a reason for having none.
 
 Each test listed in kafka_tests.md must also exist.
 """
@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parent.parent
-PAGE = TESTS / "migration" / "kip-866.md"
-COUNTERPARTS = TESTS / "migration" / "kafka_tests.md"
+PAGE = TESTS / "core/migration" / "kip-866.md"
+COUNTERPARTS = TESTS / "core/migration" / "kafka_tests.md"
 ROWS = [f"C-{number}" for number in range(1, 71)] + [f"L-{number}" for number in range(1, 26)]
 ROWS_OF_A_TEST_MAX = 3
 CARRIES = re.compile(r"\bdef test_[cl]\d+_")
@@ -41,7 +41,7 @@ def all_tests() -> frozenset[str]:
     of_interest = [
         text for text in texts if on_page.intersection(re.findall(r"\btest_\w+", text)) or CARRIES.search(text)
     ]
-    scenarios = frozenset(path.name for path in TESTS.glob("*/scenarios/*.txt"))
+    scenarios = frozenset(path.name for path in TESTS.glob("core/*/scenarios/*.txt"))
     return scenarios | frozenset(
         node.name
         for text in of_interest

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import pykraft
-from tests.log_tools.samples import CONTROLLER_DATA
+from tests.toolkit.log.samples import CONTROLLER_DATA
 
 PAGE: Final = (Path(__file__).parents[2] / "docs/library.md").read_text()
 

@@ -41,6 +41,8 @@ def test_every_limit_that_raises_an_error_is_listed():
             is_guard = isinstance(node, ast.If) and any(isinstance(each, ast.Raise) for each in node.body)
             if is_guard or isinstance(node, ast.Raise):
                 names = {each.id for each in ast.walk(node.test if is_guard else node) if isinstance(each, ast.Name)}
-                enforced |= {".".join([*relative.with_suffix("").parts, name]) for name in names & own}
+                enforced |= {
+                    ".".join([*relative.with_suffix("").parts, name]).replace(".__init__", "") for name in names & own
+                }
     assert "server.http.BODY_BYTES_MAX" in enforced
     assert {name for name in enforced if not RANGES.search(name)} - {name for _, _, name in ROWS} == set()

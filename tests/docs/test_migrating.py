@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 
 from pykraft.cli.main import parse
-from pykraft.migration_tools.findings import Severity
-from pykraft.migration_tools.orchestrator.first_plan import first_plan
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, in_mode
-from pykraft.migration_tools.orchestrator.node_properties import parse as parse_properties
-from pykraft.migration_tools.orchestrator.plan import parse_plan
-from pykraft.migration_tools.preflight_properties import check_properties
+from pykraft.toolkit.migration.findings import Severity
+from pykraft.toolkit.migration.orchestrator.plans.first_plan import first_plan
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, in_mode
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import parse as parse_properties
+from pykraft.toolkit.migration.orchestrator.plans.plan import parse_plan
+from pykraft.toolkit.migration.preflight.properties import check_properties
 from tests.docs.checkout import blocks, migration_commands
 
 PAGE = "migration.md"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pykraft.migration_tools.release_limits import IGNORED, MISCOPIED
-from pykraft.migration_tools.setting_readers import GROUPS, Carry
+from pykraft.toolkit.migration.preflight.release_limits import IGNORED, MISCOPIED
+from pykraft.toolkit.migration.settings.setting_readers import GROUPS, Carry
 from tests.docs.checkout import ROOT, blocks
-from tests.migration_tools.orchestrator.generated_clusters import ACL_AUTHORIZER, ZOOKEEPER, cluster_of
+from tests.toolkit.migration.orchestrator.generated_clusters import ACL_AUTHORIZER, ZOOKEEPER, cluster_of
 
 PAGE = "reference/migration-plan.md"
 

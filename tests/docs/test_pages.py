@@ -63,7 +63,7 @@ FOREIGN_OPTIONS: Final = {
 }
 """Options that the pages mention but that belong to Kafka's tools or to the scripts in tools/."""
 
-NOTES: Final = ("tests/README.md", "tests/*/README.md", "tests/migration/kip-866.md", "tools/benchmarks/README.md")
+NOTES: Final = ("tests/README.md", "tests/*/README.md", "tests/core/migration/kip-866.md", "tools/benchmarks/README.md")
 """Glob patterns for the contributors' Markdown pages outside docs/."""
 ALL: Final = {
     str(path.relative_to(ROOT)): path.read_text("utf-8")

@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 
 from pykraft.config.properties import Properties
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData

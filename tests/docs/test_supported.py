@@ -8,7 +8,7 @@ import re
 import pytest
 
 import pykraft.testing
-from pykraft.controller.known_keys import KNOWN
+from pykraft.core.controller.known_keys import KNOWN
 from pykraft.security.settings import SecurityError
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from tests.security.certificates import key_file

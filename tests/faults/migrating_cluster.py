@@ -20,12 +20,12 @@ from pykraft.protocol.messages.broker_registration_response import BrokerRegistr
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.testing import Controller, ControllerError
-from pykraft.testing.simulated_group import simulated_brokers
-from pykraft.testing.zookeeper_access import ZooKeeper, copy_tree, differences
+from pykraft.testing.controllers.simulated_group import simulated_brokers
+from pykraft.testing.controllers.zookeeper_access import ZooKeeper, copy_tree, differences
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from tests.migration.migrating_controller import make
-from tests.migration.small_tree import zookeeper as tree
+from tests.core.migration.migrating_controller import make
+from tests.core.migration.small_tree import zookeeper as tree
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 DEADLINE_S: Final = 60.0

@@ -17,7 +17,7 @@ from pykraft.protocol.messages.create_topics_request import CreatableTopic, Crea
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
 from pykraft.testing import Controller, ControllerError
-from pykraft.testing.simulated_group import simulated_brokers
+from pykraft.testing.controllers.simulated_group import simulated_brokers
 from pykraft.transport import BlockingConnection
 from tests.server.client import envelope
 

@@ -13,7 +13,7 @@ from pykraft.faults.disk import disk_rule
 from pykraft.faults.errors import FaultError
 from pykraft.faults.rule import Rules
 from pykraft.testing import Controller, ControllerError
-from pykraft.testing.simulated_group import simulated_brokers
+from pykraft.testing.controllers.simulated_group import simulated_brokers
 
 
 @pytest.fixture

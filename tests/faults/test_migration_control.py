@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 import pykraft.testing
+from pykraft.core.migration.events import Event, HeldBefore, Poll
+from pykraft.core.migration.states import MigrationDriverState
 from pykraft.faults.errors import FaultError
 from pykraft.faults.migration import MigrationHold
-from pykraft.migration.events import Event, HeldBefore, Poll
-from pykraft.migration.states import MigrationDriverState
 from pykraft.testing import ControllerError
-from pykraft.testing.zookeeper_access import differences
+from pykraft.testing.controllers.zookeeper_access import differences
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from tests.migration.migrating_controller import make
+from tests.core.migration.migrating_controller import make
 
 from .migrating_cluster import migrating_cluster
 

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 
 import pytest
 
+from pykraft.core.migration.states import MigrationDriverState
 from pykraft.faults.crash import CrashPoint
-from pykraft.migration.states import MigrationDriverState
 from pykraft.testing import Controller, Quorum, quorum, simulated_brokers
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from tests.migration.migrating_controller import content, text
+from tests.core.migration.migrating_controller import content, text
 
 from .migrating_cluster import MigratingCluster, fake_zookeeper
 

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 import pytest
 
+from pykraft.core.migration.states import MigrationDriverState
 from pykraft.faults.crash import CrashPoint
 from pykraft.faults.rule import Rule
 from pykraft.lab.cluster import Node
-from pykraft.migration.states import MigrationDriverState
 from pykraft.testing import Controller
 from tests.support.profile import NIGHTLY
 from tests.zookeeper.conftest import zookeeper_node as zookeeper_node

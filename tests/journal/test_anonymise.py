@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from pykraft.journal.anonymise import _ONLY_FROM_NODES, anonymised
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey, request_class, response_class
 from pykraft.protocol.frame import decode_request, decode_response, encode_request, encode_response
@@ -36,6 +35,7 @@ from pykraft.protocol.messages.describe_user_scram_credentials_request import (
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
 from pykraft.protocol.messages.heartbeat_request import HeartbeatRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.toolkit.log.editing.anonymise_journal import _ONLY_FROM_NODES, anonymised
 from pykraft.transport import KafkaRequest
 from tests.protocol.strategies import marked
 

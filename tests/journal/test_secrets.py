@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pykraft.core.log.batch import decode_batch, encode_batch
 from pykraft.journal.request import Request
 from pykraft.journal.secrets import SECRET_FIELDS, blank_records, blank_request, blank_response, may_hold_secrets
-from pykraft.log.batch import decode_batch, encode_batch
 from pykraft.protocol.api import message_class, record_class, request_class, response_class
 from pykraft.protocol.api_tables import APIS, MODULES, RECORDS
 from pykraft.protocol.frame import decode_request, decode_response, encode_request, encode_response

@@ -15,7 +15,7 @@ from pykraft.protocol.layout import layout
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
 from tests.journal.frames import exchange
-from tests.log_tools.samples import DATA
+from tests.toolkit.log.samples import DATA
 
 TOPIC_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 

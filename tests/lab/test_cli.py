@@ -15,7 +15,7 @@ from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.errors import LabError
 from pykraft.lab.guard import start_time
 from pykraft.lab.process import Process
-from pykraft.rehearsal.lab_migration import Settings
+from pykraft.rehearsal.lab_migrate.lab_migration import Settings
 from tests.lab.helpers import fake_release
 
 

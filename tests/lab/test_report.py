@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from pykraft.lab.claim import claim_problems
 from pykraft.lab.clients import Accounts
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import Znode
-from pykraft.lab.report import DETAILS_SHOWN_MAX, Check, Report, RunStage
-from pykraft.lab.scenario import Scenario
+from pykraft.rehearsal.lab_migrate.claim import claim_problems
+from pykraft.rehearsal.lab_migrate.report import DETAILS_SHOWN_MAX, Check, Report, RunStage
+from pykraft.rehearsal.lab_migrate.scenario import Scenario
 from tests.lab.helpers import require_whole
 
 WHOLE = Accounts.from_report(

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from pykraft.errors import MissingExtraError
-from pykraft.lab.dashboard import Dashboard
 from pykraft.lab.nodes import Mode
-from pykraft.lab.report import Check, Report
-from pykraft.lab.view import PlainView, make_view
-from pykraft.lab.watch import Status
+from pykraft.rehearsal.lab_migrate.dashboard import Dashboard
+from pykraft.rehearsal.lab_migrate.report import Check, Report
+from pykraft.rehearsal.lab_migrate.view import PlainView, make_view
+from pykraft.rehearsal.lab_migrate.watch import Status
 
 DUAL_WRITE = Status(state="DUAL_WRITE", zookeeper_writes=35, written_offset=90, last_change_offset=94)
 

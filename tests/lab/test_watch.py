@@ -6,13 +6,13 @@ import json
 import sys
 from pathlib import Path
 
+from pykraft.core.log.batch import encode_batch
 from pykraft.lab.cluster import Node, PykraftNode
 from pykraft.lab.process import EventProcess, Process
-from pykraft.lab.watch import LogEnd, Status, Watch
-from pykraft.log.batch import encode_batch
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.rehearsal.lab_migrate.watch import LogEnd, Status, Watch
 
 NO_OP = encode_record(NoOpRecord(), 0)
 CHANGE = encode_record(TopicRecord(name="orders"), 0)

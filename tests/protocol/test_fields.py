@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from pykraft.protocol.fields import request_fields, response_fields
-from tests.log_tools.samples import DATA
+from tests.toolkit.log.samples import DATA
 
 GAP_MAX: Final = 5
 """The most bytes between two fields: the tagged field count, and the next field's tag and size."""

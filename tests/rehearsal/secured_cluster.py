@@ -6,7 +6,7 @@ It has generated broker ids, a chroot, SASL, ACLs, two disks, a config provider,
 import json
 from random import Random
 
-from pykraft.migration.passwords import EncryptingPasswordEncoder
+from pykraft.core.migration.passwords import EncryptingPasswordEncoder
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
 from pykraft.zookeeper.fake.small_cluster import cluster_znodes

@@ -9,10 +9,11 @@ import pytest
 from pykraft.broker.network.listener import BrokerListener
 from pykraft.cli.main import main
 from pykraft.config.properties import Properties
-from pykraft.migration import zk_records
-from pykraft.migration_tools.orchestrator import behaviour_check, partitions, runner
+from pykraft.core.migration import zk_records
 from pykraft.testing.migration.local_copy import LocalCopy
 from pykraft.testing.migration.ports import Ports
+from pykraft.toolkit.migration.orchestrator import behaviour_check, runner
+from pykraft.toolkit.migration.orchestrator.observation import partitions
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 from .secured_cluster import BROKER, CONTROLLER, config, write_cluster

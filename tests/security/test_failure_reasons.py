@@ -11,11 +11,11 @@ import trustme
 from pykraft.client.quorum import NodeRequestError, connected
 from pykraft.common.polling import async_poll
 from pykraft.lab.ports import free_port
-from pykraft.migration_tools.logins import jaas_text
 from pykraft.security.client import ClientSecurity
 from pykraft.security.login_contexts import PLAIN_MODULE
 from pykraft.security.tls import accept_tls
 from pykraft.security.zookeeper import ZooKeeperSecurity
+from pykraft.toolkit.migration.settings.logins import jaas_text
 from pykraft.zookeeper import kazoo_log
 from pykraft.zookeeper.errors import ConnectTimeoutError
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper

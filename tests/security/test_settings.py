@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.security.settings import SecurityError, SecuritySettings
 from pykraft.server.network.listener_security import ListenerSecurity, _versions
 from tests.security.certificates import key_file, pkcs12_file, trust_file

@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.describe_cluster_response import DescribeClusterResponseData
 from pykraft.security.client import ClientSecurity

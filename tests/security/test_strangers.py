@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.server.node import AdditionalListener, Node, NodeSettings, run_node
 from tests.security import strangers
 from tests.security.certificates import HOST

@@ -6,8 +6,8 @@ import pykraft.testing
 from pykraft.config.errors import UnknownValueError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
 from pykraft.security import kerberos, kerberos_server, support
 from pykraft.security.client import ClientSecurity

@@ -7,9 +7,9 @@ from typing import Final
 
 import pytest
 
-from pykraft.migration_tools import zk_survey as survey
 from pykraft.security.settings import LOGIN_FILE, SecurityError
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
+from pykraft.toolkit.migration.progress import zk_survey as survey
 from pykraft.zookeeper import kazoo_port
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig
 from tests.security.certificates import pkcs12_file, trust_file

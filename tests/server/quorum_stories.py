@@ -20,17 +20,18 @@ from msgspec.structs import replace
 
 from pykraft.client import zk_reader
 from pykraft.common.address import HostPort
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
-from pykraft.controller.errors import ApiError
-from pykraft.controller.result import ControllerResult
+from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.result import ControllerResult
+from pykraft.core.image.model import ZkMigrationState
+from pykraft.core.log import metadata_log
+from pykraft.core.migration.events import LeaderChanged
+from pykraft.core.migration.states import MigrationDriverState
+from pykraft.core.raft.roles import Role
 from pykraft.errors import root_causes
 from pykraft.gate import Gate, NoResponseError
-from pykraft.image.model import ZkMigrationState
 from pykraft.lab.ports import free_port
-from pykraft.log import metadata_log
-from pykraft.migration.events import LeaderChanged
-from pykraft.migration.states import MigrationDriverState
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -39,17 +40,16 @@ from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
 from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
-from pykraft.raft.roles import Role
 from pykraft.server import image_loader, node, snapshots, unsent
 from pykraft.server.clock import monotonic_ms
 from pykraft.server.migration import jobs
 from pykraft.server.scheduler import not_controller
 from pykraft.server.settings import Formation, InitialController
 from pykraft.testing import small_zookeeper
-from pykraft.testing.start import node_of
+from pykraft.testing.controllers.start import node_of
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.gated_port import ZooKeeperReads
-from tests.image.contents import contents
+from tests.core.image.contents import contents
 from tests.support.situations import reached
 
 HOST = "127.0.0.1"

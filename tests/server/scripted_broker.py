@@ -5,16 +5,16 @@ from contextlib import asynccontextmanager
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from pykraft.controller.migration_differences import DifferencePolicy
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration.propagator import Propagator
+from pykraft.core.controller.migration_differences import DifferencePolicy
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.migration.propagator import Propagator
 from pykraft.protocol.messages import leader_and_isr_response as led
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
 from pykraft.server.migration import broker_channels
-from pykraft.server.replay.server import RecordedMetadata
+from pykraft.toolkit.replay.server import RecordedMetadata
 from pykraft.zookeeper.port import Session, SessionState
-from tests.migration.zk_sides import partition, topic, topic_id
+from tests.core.migration.zk_sides import partition, topic, topic_id
 from tests.server.channels import is_sending
 
 SHRINK = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, isr=[1])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from pykraft.controller.releases import RELEASES
+from pykraft.core.controller.releases import RELEASES
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_response, encode_request

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import trio
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
-from pykraft.controller.releases import DEFAULT_RELEASE, RELEASES
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.core.controller.releases import DEFAULT_RELEASE, RELEASES
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_response

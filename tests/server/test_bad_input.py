@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.image.model import ResourceType
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import encode_request

@@ -10,8 +10,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration.propagator import Propagator, RequestType
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.migration.propagator import Propagator, RequestType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.frame import decode_request, encode_response
 from pykraft.protocol.messages.leader_and_isr_response import LeaderAndIsrResponseData
@@ -25,7 +25,7 @@ from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.server.migration import broker_channels
 from pykraft.server.migration.broker_channels import BrokerChannels
-from pykraft.server.replay.server import RecordedMetadata
+from pykraft.toolkit.replay.server import RecordedMetadata
 
 TOPIC = bytes(15) + b"\x21"
 ANSWERS: dict[ApiKey, type[Any]] = {

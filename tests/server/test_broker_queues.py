@@ -9,8 +9,8 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.server.migration import broker_channels
-from pykraft.server.replay.server import RecordedMetadata
-from tests.migration.zk_sides import topic_id
+from pykraft.toolkit.replay.server import RecordedMetadata
+from tests.core.migration.zk_sides import topic_id
 from tests.server.channels import is_sending
 from tests.server.scripted_broker import SHRINK, register, started
 

@@ -6,7 +6,7 @@ The tests use a scripted broker and a virtual clock.
 import pytest
 import trio
 
-from pykraft.migration.propagator import RequestType
+from pykraft.core.migration.propagator import RequestType
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import leader_and_isr_response as led
@@ -18,7 +18,7 @@ from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.server.migration import broker_channels
 from pykraft.zookeeper.port import SessionState
-from tests.migration.zk_sides import topic, topic_id
+from tests.core.migration.zk_sides import topic, topic_id
 from tests.server.scripted_broker import SHRINK, register, started
 
 MOVE_AWAY = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, replicas=[0], isr=[0], leader=0)

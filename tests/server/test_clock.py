@@ -7,7 +7,7 @@ import trio
 
 from pykraft import open_log
 from pykraft.common import real_time
-from pykraft.raft import requests
+from pykraft.core.raft import requests
 from pykraft.server import clock
 from pykraft.testing import quorum, simulated_brokers
 

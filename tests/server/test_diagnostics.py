@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.gate import KilledError
 from pykraft.journal.journal import Journal, _Kept
 from pykraft.server.announcer import Announcer

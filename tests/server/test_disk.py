@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.log.metadata_log import MetadataLog
 from tests.support.command import PYKRAFT, started
 
 FILE_BYTES_MAX = 16_384

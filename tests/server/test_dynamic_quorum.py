@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 import trio
 
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.batch import ControlRecordType, encode_control_batch, iter_batches
-from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.log.batch import ControlRecordType, encode_control_batch, iter_batches
+from pykraft.core.log.checkpoint import checkpoint_name, iter_checkpoint
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -27,11 +27,11 @@ from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, 
 from pykraft.protocol.messages.voters_record import Endpoint, KRaftVersionFeature, Voter, VotersRecord
 from pykraft.server import snapshots
 from pykraft.server.node import Node
-from pykraft.server.replay.server import RecordedMetadata
 from pykraft.server.storage import StorageError
 from pykraft.testing import serve_controller
-from tests.log_tools.samples import CONTROLLER_DATA
+from pykraft.toolkit.replay.server import RecordedMetadata
 from tests.server.client import Client, connected, create, fetch, register
+from tests.toolkit.log.samples import CONTROLLER_DATA
 
 DEADLINE_S = 10
 BOOTSTRAP: dict[str, Any] = {"controller_quorum_bootstrap_servers": "localhost:0"}

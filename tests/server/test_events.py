@@ -13,9 +13,10 @@ from typing import Any, Final
 
 import pytest
 
-from pykraft.log_tools.changes import Change
 from pykraft.server import events
 from pykraft.server.events import EventWriter, LogHandler
+from pykraft.toolkit.log.timeline.changes import Change
+from pykraft.toolkit.replay import server as replay_server
 from tests.support.waiting import until
 
 ADDED_TO_READY: Final = {"metrics", "control", "control_token", "ui", "voters"}
@@ -25,7 +26,7 @@ ADDED_TO_READY: Final = {"metrics", "control", "control_token", "ui", "voters"}
 @pytest.mark.integration
 def test_the_event_table_matches_the_events_emitted_in_the_source() -> None:
     reported: dict[str, set[str]] = {"ready": set(ADDED_TO_READY)}
-    for path in Path(events.__file__).parent.rglob("*.py"):
+    for path in (path for each in (events, replay_server) for path in Path(each.__file__).parent.rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
             match node:
                 case ast.Call(ast.Name("emit") | ast.Attribute(attr="_emit"), [ast.Constant(str(name))], keywords):

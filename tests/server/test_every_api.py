@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from pykraft.controller.releases import DEFAULT_RELEASE
+from pykraft.core.controller.releases import DEFAULT_RELEASE
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_response, encode_request

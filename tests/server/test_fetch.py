@@ -10,8 +10,8 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.controller.activation import no_op_record
-from pykraft.log.batch import iter_batches
+from pykraft.core.controller.activation import no_op_record
+from pykraft.core.log.batch import iter_batches
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import add_raft_voter_request, update_raft_voter_request
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData

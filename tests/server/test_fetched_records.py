@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 import trio
 
-from pykraft.log.batch import iter_headers
-from pykraft.migration_tools.leaders_log import LeadersLog
+from pykraft.core.log.batch import iter_headers
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_response
 from pykraft.server.node import Node
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 from pykraft.transport import KafkaRequest
 from tests.server.client import connected, register
 from tests.server.voters import join, start

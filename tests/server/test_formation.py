@@ -10,21 +10,21 @@ from random import Random
 import pytest
 import trio
 
-from pykraft.cli.controller_settings import configure
+from pykraft.cli.controller.settings import configure
 from pykraft.cli.main import parse
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.errors import PykraftError
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.server.node import run_node
 from pykraft.server.quorum import leader_watch, own_address
 from pykraft.server.quorum.formation import Origin, open_membership
 from pykraft.server.settings import NodeSettings, parse_initial_controllers
 from pykraft.server.storage import StorageError
-from tests.log_tools.samples import CONTROLLER_DATA
 from tests.server.client import connected, register
 from tests.support.waiting import async_until
+from tests.toolkit.log.samples import CONTROLLER_DATA
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 DEADLINE_S = 30

@@ -9,20 +9,20 @@ import pytest
 import trio
 
 from pykraft.broker.broker import SimulatedBroker
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.log.disk import DiskOperation, DiskStep
+from pykraft.core.migration.propagator import Propagator
+from pykraft.core.raft.events import LogFlushed
 from pykraft.gate import Gate, KilledError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.disk import DiskOperation, DiskStep
-from pykraft.migration.propagator import Propagator
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_request, decode_response, encode_response
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
-from pykraft.raft.events import LogFlushed
 from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.node import Node
-from pykraft.server.replay.server import RecordedMetadata
 from pykraft.testing import serve_controller
+from pykraft.toolkit.replay.server import RecordedMetadata
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.errors import (
     ConnectionLossError,

@@ -12,9 +12,9 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.controller.result import ControllerResult
-from pykraft.image.model import ResourceType
-from pykraft.log.batch import iter_headers
+from pykraft.core.controller.result import ControllerResult
+from pykraft.core.image.model import ResourceType
+from pykraft.core.log.batch import iter_headers
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import encode_request

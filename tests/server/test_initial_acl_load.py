@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from pykraft.client.quorum import NodeRequestError, connected
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import vote_request
@@ -14,8 +14,8 @@ from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAcl
 from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
 from pykraft.security.client import ClientSecurity
 from pykraft.testing import quorum
-from pykraft.testing.controller_handle import thread_of
-from pykraft.testing.quorum_handle import Quorum, quorum_nodes
+from pykraft.testing.controllers.controller_handle import thread_of
+from pykraft.testing.controllers.quorum_handle import Quorum, quorum_nodes
 from tests.security.sasl_listeners import PLAIN, login
 from tests.server.client import envelope
 from tests.support.command import started

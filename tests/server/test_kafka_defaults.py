@@ -9,10 +9,10 @@ from pykraft.cli import launched
 from pykraft.cli.main import parse
 from pykraft.config.errors import ConfigError
 from pykraft.config.listeners import SecurityProtocol
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.controller_config import SETTINGS, parse_setting
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.migration import passwords
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.core.controller.configs.controller_config import SETTINGS, parse_setting
+from pykraft.core.controller.configs.release_definitions import broker_definitions
+from pykraft.core.migration import passwords
 from pykraft.protocol.api import releases
 from pykraft.security import support
 from pykraft.security.kerberos_settings import Renewal

@@ -7,7 +7,7 @@ from pykraft.protocol.records.broker_registration_change_record import BrokerReg
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.server.migration import broker_channels
-from tests.migration.zk_sides import topic, topic_id
+from tests.core.migration.zk_sides import topic, topic_id
 from tests.server.scripted_broker import SHRINK, register, started
 
 FENCE = BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=5, fenced=1)

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from pykraft.controller import errors
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller import errors
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.codec import careful, wire
 from pykraft.protocol.errors import DecodeError, ErrorCode

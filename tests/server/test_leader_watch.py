@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from pykraft.core.raft.config import QuorumConfig
+from pykraft.core.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.protocol.errors import ErrorCode
-from pykraft.raft.config import QuorumConfig
-from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.security.settings import HandshakeError
 from pykraft.server.quorum.failures import Failure
 from pykraft.server.quorum.leader_watch import describe_waiting, watch_leader

@@ -7,13 +7,14 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, Authorizer, PatternType
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.image.model import Endpoint
-from pykraft.log.batch import decode_batch, encode_batch
+from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, Authorizer, PatternType
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.image.model import Endpoint
+from pykraft.core.log.batch import decode_batch, encode_batch
+from pykraft.core.raft.events import LeaderChanged
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
@@ -22,7 +23,6 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
-from pykraft.raft.events import LeaderChanged
 from pykraft.server import image_loader
 from pykraft.server.image_loader import ImageLoader, replay
 from pykraft.server.quorum.leadership import LeadershipTask

@@ -7,9 +7,9 @@ from pathlib import Path
 import trio
 import trio.testing
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.heartbeats import SessionStarted
-from pykraft.controller.result import ControllerResult
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.heartbeats import SessionStarted
+from pykraft.core.controller.result import ControllerResult
 from pykraft.server.maintenance import run_maintenance
 from tests.server.writer_harness import Harness
 

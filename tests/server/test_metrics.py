@@ -14,7 +14,7 @@ import pytest
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.lab.ports import free_port
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData

@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from pykraft.broker.broker import SimulatedBroker
-from pykraft.controller.activation import ActivationError
+from pykraft.core.controller.activation import ActivationError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -37,7 +37,7 @@ from pykraft.zookeeper.kazoo_port import ZooKeeperConfig
 from pykraft.zookeeper.ops import ensure_paths, get_data
 from pykraft.zookeeper.port import ANY_VERSION, Create, SetData
 from pykraft.zookeeper.znodes import ZnodeError
-from tests.migration.migrating_controller import make
+from tests.core.migration.migrating_controller import make
 from tests.server.client import connected, envelope, heartbeat, registration
 
 CLUSTER_ID = "X-9PC9aZTaKjyjLnbX3gmA"

@@ -11,12 +11,12 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.controller.activation import ActivationError
-from pykraft.image.model import ResourceType, ZkMigrationState
-from pykraft.log.batch import ControlRecordType, encode_batch, encode_control_batch, iter_batches
-from pykraft.log.checkpoint import BOOTSTRAP_NAME, checkpoint_name
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.core.controller.activation import ActivationError
+from pykraft.core.image.model import ResourceType, ZkMigrationState
+from pykraft.core.log.batch import ControlRecordType, encode_batch, encode_control_batch, iter_batches
+from pykraft.core.log.checkpoint import BOOTSTRAP_NAME, checkpoint_name
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData

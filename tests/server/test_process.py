@@ -18,7 +18,7 @@ import trio
 
 import pykraft.testing
 from pykraft.cli.main import main
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.log.metadata_log import MetadataLog
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData

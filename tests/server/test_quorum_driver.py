@@ -14,22 +14,22 @@ import pytest
 import trio
 import trio.testing
 
+from pykraft.core.log.batch import encode_control_batch
+from pykraft.core.log.disk import DiskOperation, DiskStep
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.raft import requests, responses
+from pykraft.core.raft.config import QuorumConfig
+from pykraft.core.raft.node import RaftNode
+from pykraft.core.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.errors import root_causes
 from pykraft.gate import Gate
-from pykraft.log.batch import encode_control_batch
-from pykraft.log.disk import DiskOperation, DiskStep
-from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import ZERO_UUID
-from pykraft.raft import requests, responses
-from pykraft.raft.config import QuorumConfig
-from pykraft.raft.node import RaftNode
-from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import LeadershipLostError
-from tests.raft.quorum_samples import FactLog
+from tests.core.raft.quorum_samples import FactLog
 
 LISTENER: Final = "CONTROLLER"
 

@@ -6,10 +6,10 @@ from contextlib import nullcontext
 import pytest
 
 from pykraft import testing
-from pykraft.image.errors import ReplayError
+from pykraft.core.image.errors import ReplayError
+from pykraft.core.raft.node import RaftNode
+from pykraft.core.raft.states import LeaderState
 from pykraft.protocol.errors import ErrorCode
-from pykraft.raft.node import RaftNode
-from pykraft.raft.states import LeaderState
 from pykraft.server.migration import runner
 from pykraft.server.writer import Writer
 from tests.server.quorum_stories import NoCommitError, WrongImageError, play

@@ -9,17 +9,17 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from pykraft.controller.migration_differences import DifferencePolicy
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration import propagator
-from pykraft.migration.propagator import Propagator, RequestType
+from pykraft.core.controller.migration_differences import DifferencePolicy
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.migration import propagator
+from pykraft.core.migration.propagator import Propagator, RequestType
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
 from pykraft.server.migration import broker_channels, request_batches
 from pykraft.server.migration.encoded_topics import TopicEncoder
-from pykraft.server.replay.server import RecordedMetadata
-from tests.migration.zk_sides import topic, topic_id
+from pykraft.toolkit.replay.server import RecordedMetadata
+from tests.core.migration.zk_sides import topic, topic_id
 from tests.server.channels import is_sending
 from tests.support.waiting import async_until
 

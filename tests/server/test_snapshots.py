@@ -13,15 +13,15 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.replay import apply_values
-from pykraft.log.batch import encode_control_batch, iter_batches
-from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name, read_checkpoint
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import LogWriteError
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.replay import apply_values
+from pykraft.core.log.batch import encode_control_batch, iter_batches
+from pykraft.core.log.checkpoint import CheckpointWriter, checkpoint_name, read_checkpoint
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.errors import LogWriteError
+from pykraft.core.log.metadata_log import MetadataLog
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import fetch_snapshot_request as requests
 from pykraft.protocol.messages.fetch_response import SnapshotId

@@ -12,9 +12,7 @@ from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseD
 from pykraft.transport import BlockingConnection
 
 LIBRARIES = "asyncio cryptography h11 http jwt kazoo multiprocessing prometheus_client"
-PACKAGES = """
-broker conformance faults lab log_tools migration migration_tools scenarios simulator testing ui zookeeper
-"""
+PACKAGES = "broker chaos conformance core.migration faults lab rehearsal simulator testing toolkit zookeeper"
 MODULES = "server.gated_node server.http server.metrics server.migration"
 NOT_IMPORTED = {*LIBRARIES.split(), *(f"pykraft.{name}" for name in f"{PACKAGES} {MODULES}".split())}
 CODE = """

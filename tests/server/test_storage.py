@@ -7,11 +7,11 @@ from random import Random
 
 import pytest
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.image.model import ConfigResource
-from pykraft.log.batch import encode_batch, encode_control_batch
-from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.image.model import ConfigResource
+from pykraft.core.log.batch import encode_batch, encode_control_batch
+from pykraft.core.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
+from pykraft.core.log.metadata_log import MetadataLog
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.uuids import uuid_from_text

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 import trio
 
-from pykraft.controller.releases import EVERY_FEATURE
+from pykraft.core.controller.releases import EVERY_FEATURE
+from pykraft.core.raft import voter_changes
 from pykraft.lab.ports import free_port
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData, Listener
@@ -17,7 +18,6 @@ from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequ
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
-from pykraft.raft import voter_changes
 from pykraft.server.node import Node
 from pykraft.server.quorum import standby
 from pykraft.server.quorum.driver import QuorumDriver

@@ -12,13 +12,13 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.controller.errors import ApiError
-from pykraft.controller.heartbeats import SessionStarted
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource, ZkMigrationState
-from pykraft.log.batch import BATCH_RECORDS_MAX, decode_batch
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.heartbeats import SessionStarted
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ConfigResource, ZkMigrationState
+from pykraft.core.log.batch import BATCH_RECORDS_MAX, decode_batch
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord

@@ -3,16 +3,16 @@
 import pytest
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.migration_differences import OWN_WAY
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.migration_differences import OWN_WAY
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.server.migration.session import ZooKeeperSession, open_session
 from pykraft.server.storage import StorageError
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ConnectTimeoutError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind
 from pykraft.zookeeper.port import SessionState
-from tests.migration.migrating_controller import make
+from tests.core.migration.migrating_controller import make
 
 CLUSTER = {paths.CLUSTER_ID: '{"version":"1","id":"middle"}'}
 

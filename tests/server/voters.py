@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.server.node import Node
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.testing import serve_controller

@@ -9,12 +9,12 @@ from typing import Any
 
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ConfigResource
+from pykraft.core.log.metadata_log import MetadataLog
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.server.image_loader import replay

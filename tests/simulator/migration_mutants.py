@@ -8,9 +8,9 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from pykraft.controller import activation
-from pykraft.image.delta import MetadataDelta
-from pykraft.migration import (
+from pykraft.core.controller import activation
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.migration import (
     claim,
     client_entities,
     driver,
@@ -22,11 +22,11 @@ from pykraft.migration import (
     states,
     zk_planner,
 )
-from pykraft.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal
-from pykraft.migration.driver import MigrationDriver
-from pykraft.migration.events import JobFailed, MetadataChanged
-from pykraft.migration.states import MigrationDriverState, Trigger, ZkMigrationLeadershipState
-from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.core.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal
+from pykraft.core.migration.driver import MigrationDriver
+from pykraft.core.migration.events import JobFailed, MetadataChanged
+from pykraft.core.migration.states import MigrationDriverState, Trigger, ZkMigrationLeadershipState
+from pykraft.core.migration.zk_planner import ZkPlanner
 from pykraft.server.migration import fenced_writes, jobs
 from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.writer import Writer

@@ -8,13 +8,13 @@ from typing import Any, Final, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from pykraft.raft import node, voter_changes
-from pykraft.raft.divergence import Valid
-from pykraft.raft.events import LeaderChanged, LogFlushed, PersistQuorumState, StoreSnapshot
-from pykraft.raft.node import RaftNode
-from pykraft.raft.request_manager import RequestManager
-from pykraft.raft.roles import Role
-from pykraft.raft.states import CandidateState, LeaderState, UnattachedState
+from pykraft.core.raft import node, voter_changes
+from pykraft.core.raft.divergence import Valid
+from pykraft.core.raft.events import LeaderChanged, LogFlushed, PersistQuorumState, StoreSnapshot
+from pykraft.core.raft.node import RaftNode
+from pykraft.core.raft.request_manager import RequestManager
+from pykraft.core.raft.roles import Role
+from pykraft.core.raft.states import CandidateState, LeaderState, UnattachedState
 from pykraft.simulator.disk import Disk, Record
 from pykraft.simulator.process import Process
 

@@ -8,7 +8,7 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.partition_read import PartitionRead
 from pykraft.broker.storage.producer_state import ProducerStates
 from pykraft.broker.storage.replica_log import SimulatedLog
-from pykraft.log.batch import read_header
+from pykraft.core.log.batch import read_header
 from tests.simulator.mutants import mutant
 
 

@@ -18,22 +18,22 @@ import pykraft
 from pykraft.chaos.schedule import load_schedule
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.conformance import report
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.migration import claim_record, refused_logs
+from pykraft.core.migration.states import ZkMigrationLeadershipState
 from pykraft.journal.file import read_journal
 from pykraft.lab.guard import start_time
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.log_tools.errors import NotALogError
-from pykraft.log_tools.recovery.survey_file import read_survey, unpack
-from pykraft.migration import claim_record, refused_logs
-from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.migration_tools.behaviour.baseline import read_baseline
-from pykraft.migration_tools.orchestrator import znodes
-from pykraft.migration_tools.orchestrator.node_files import NodeFile
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.plan import read_plan
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.testing import controller, kafka_migration, quorum
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.testing.migration.handle import stages_of
+from pykraft.toolkit.log.errors import NotALogError
+from pykraft.toolkit.log.recovery.survey_file import read_survey, unpack
+from pykraft.toolkit.migration.behaviour.baseline import read_baseline
+from pykraft.toolkit.migration.orchestrator.coordination import znodes
+from pykraft.toolkit.migration.orchestrator.plans.node_files import NodeFile
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
+from pykraft.toolkit.migration.orchestrator.plans.plan import read_plan
 from pykraft.zookeeper.port import Create
 from tests.stored.clusters import CLUSTER_ID, create_topic, failing_run, rehearsal_arguments, trimmed_migration
 from tests.support.command import DEADLINE_S, started

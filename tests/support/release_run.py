@@ -64,7 +64,7 @@ def _parser():
     parser = argparse.ArgumentParser(
         "tools/test release",
         description=__doc__,
-        epilog="example: tools/test release --again tests/log_tools/. Exits with 1 until all chosen tests have passed.",
+        epilog="example: tools/test release --again tests/core/log/. Exits with 1 until all chosen tests have passed.",
     )
     option = parser.add_argument
     option("words", nargs="*", metavar="WORD", help=f"only a tier ({', '.join(TIERS)}), or tests named with WORD")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import is_hypothesis_test
 
-CORE = {Path(__file__).parents[1] / name for name in ("controller", "image", "log", "migration", "raft", "zookeeper")}
+CORE = {Path(__file__).parents[1] / name for name in ("core", "zookeeper")}
 """The directories in which every Hypothesis test needs the mark `reaches`."""
 
 _counts = Counter()

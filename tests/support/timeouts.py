@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
-from pykraft.testing import quorum_handle, start
+from pykraft.testing.controllers import quorum_handle, start
 
 LONG_MS = 120_000
 ELECTION = {"controller_quorum_election_timeout_ms": 1000}

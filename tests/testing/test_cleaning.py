@@ -154,7 +154,7 @@ def test_a_power_failure_loses_nothing_that_was_compacted():
 
 
 def test_uncommitted_records_are_not_cleaned(monkeypatch):
-    monkeypatch.setattr("pykraft.testing.cluster_cleaning.REPLICATION_WAIT_S", 0)
+    monkeypatch.setattr("pykraft.testing.clusters.cluster_cleaning.REPLICATION_WAIT_S", 0)
     with cluster(2, **SETTINGS) as c:
         topic = create(c, "t", (1, 2), cleanup_policy="compact,delete")
         write(c, topic, (b"a", b""), (b"a", b""))

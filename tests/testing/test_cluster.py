@@ -17,7 +17,7 @@ from pykraft.protocol.api import response_class
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.testing import async_cluster, cluster, simulated_brokers
-from pykraft.testing.cluster_layout import BROKERS_MAX, CONTROLLERS_MAX, broker_places
+from pykraft.testing.clusters.cluster_layout import BROKERS_MAX, CONTROLLERS_MAX, broker_places
 from pykraft.transport import BlockingConnection
 from tests.client_libraries.factories import Clients
 from tests.support.waiting import until

@@ -5,8 +5,8 @@ import pytest
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError
 from pykraft.testing import cluster
-from pykraft.testing.cluster_handle import Cluster
-from pykraft.testing.cluster_layout import dotted_settings
+from pykraft.testing.clusters.cluster_handle import Cluster
+from pykraft.testing.clusters.cluster_layout import dotted_settings
 
 
 @pytest.mark.parametrize(

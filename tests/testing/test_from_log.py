@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from pykraft import open_log
 from pykraft.config.errors import ConfigError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource, ResourceType
-from pykraft.image.replay import apply_messages
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ConfigResource, ResourceType
+from pykraft.core.image.replay import apply_messages
 from pykraft.protocol.messages.describe_client_quotas_request import DescribeClientQuotasRequestData
 from pykraft.protocol.messages.describe_client_quotas_response import DescribeClientQuotasResponseData
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -23,10 +23,10 @@ from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_broker_record import BrokerFeature, RegisterBrokerRecord
 from pykraft.testing import cluster, controller, simulated_brokers
-from pykraft.testing.from_log.shape import Shape
+from pykraft.testing.clusters.from_log.shape import Shape
 from pykraft.transport import BlockingConnection
 from tests.client_libraries.factories import Clients
-from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, dump_text, kafka_logs
+from tests.toolkit.log.samples import CONTROLLER_DATA, DATA, SEGMENT, dump_text, kafka_logs
 
 pytestmark = pytest.mark.integration
 
@@ -265,6 +265,6 @@ def test_acls_loaded_from_a_log_are_not_enforced_if_no_authorizer_is_configured(
 @pytest.mark.integration
 @pytest.mark.parametrize(("record_bytes", "is_warned"), [(500, False), (10**8, True)])
 def test_a_cluster_from_a_log_warns_if_it_will_need_gigabytes_of_memory(record_bytes, is_warned, monkeypatch, caplog):
-    monkeypatch.setattr("pykraft.testing.from_log.shape.IMAGE_BYTES_PER_RECORD", record_bytes)
+    monkeypatch.setattr("pykraft.testing.clusters.from_log.shape.IMAGE_BYTES_PER_RECORD", record_bytes)
     with cluster(from_log=INCIDENT):
         assert ("GB of memory" in caplog.text) == is_warned

@@ -14,8 +14,8 @@ import trio
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.config.errors import ConfigError
+from pykraft.core.image.metadata_version import MetadataVersion
 from pykraft.faults.errors import FaultError
-from pykraft.image.metadata_version import MetadataVersion
 from pykraft.protocol.uuids import uuid_from_text
 from pykraft.server import maintenance
 from pykraft.server.scheduler import Scheduler

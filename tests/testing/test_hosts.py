@@ -17,8 +17,8 @@ from freezegun import freeze_time
 
 from pykraft.common.host import CHILD_PROCESS_FIXTURE
 from pykraft.common.ports import HeldPort
+from pykraft.core.log.files import DirectoryLock
 from pykraft.journal.file import JournalFile
-from pykraft.log.files import DirectoryLock
 from pykraft.testing import WaitTimeoutError, cluster
 from tests.client_libraries.factories import Clients
 

@@ -11,7 +11,7 @@ import pytest
 from pykraft.common.polling import poll
 from pykraft.testing import cluster, controller, kafka_migration, quorum, replay, simulated_brokers
 from pykraft.testing.migration.handle import stages_of
-from tests.log_tools.samples import DATA
+from tests.toolkit.log.samples import DATA
 
 pytestmark = pytest.mark.integration
 LONG_S = 100

@@ -12,17 +12,17 @@ import pytest
 
 from pykraft import open_log
 from pykraft.cli.main import main
-from pykraft.log_tools.formatting import clock
-from pykraft.log_tools.reader import time_text
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.testing import cluster, replay
-from pykraft.testing.from_log.source import recorded_image
-from tests.log_tools.following import metadata_at
-from tests.log_tools.logs import Log, change, objects, topic
-from tests.log_tools.samples import CONTROLLER_DATA, DATA
+from pykraft.testing.clusters.from_log.source import recorded_image
+from pykraft.toolkit.log.files.reader import time_text
+from pykraft.toolkit.log.records.formatting import clock
 from tests.support.command import started
 from tests.support.profile import MANY_EXAMPLES, chosen, seeds
+from tests.toolkit.log.following import metadata_at
+from tests.toolkit.log.logs import Log, change, objects, topic
+from tests.toolkit.log.samples import CONTROLLER_DATA, DATA
 
 pytestmark = pytest.mark.integration
 

@@ -10,8 +10,8 @@ import trio
 import pykraft.testing
 from pykraft.client.handover import read_facts
 from pykraft.client.quorum import NodeRequestError, call_election
-from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.testing import Quorum
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 from tests.support.waiting import until
 
 

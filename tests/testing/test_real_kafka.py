@@ -12,7 +12,8 @@ import pytest
 
 from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.process import Process
-from pykraft.testing import real_kafka, watching
+from pykraft.testing import real_kafka
+from pykraft.testing.plugin import watching
 from pykraft.testing.real_kafka import SharedKafka
 
 

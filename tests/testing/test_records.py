@@ -11,11 +11,11 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import ConfigResource
 
 from pykraft.testing import ControllerError, FaultError, RejectedError, WaitTimeoutError, async_cluster, cluster
-from pykraft.testing.records import partition_of
+from pykraft.testing.clusters.records import partition_of
 from tests.client_libraries.factories import Clients
-from tests.log_tools.samples import DATA
 from tests.support.profile import seeds
 from tests.support.waiting import until
+from tests.toolkit.log.samples import DATA
 
 pytestmark = pytest.mark.integration
 

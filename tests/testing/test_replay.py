@@ -9,12 +9,9 @@ import pytest
 from pykraft import open_log
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
-from pykraft.log.batch import ControlRecordType
-from pykraft.log.errors import LogError
-from pykraft.log_tools.errors import NotALogError
-from pykraft.log_tools.image_json import image_to_json
+from pykraft.core.log.batch import ControlRecordType
+from pykraft.core.log.errors import LogError
 from pykraft.protocol.messages.voters_record import VotersRecord
-from pykraft.server.replay.cursor import Cursor
 from pykraft.testing import (
     FaultError,
     RejectedError,
@@ -24,9 +21,12 @@ from pykraft.testing import (
     replay,
     simulated_brokers,
 )
-from tests.log_tools.following import WAIT_S, follow
-from tests.log_tools.logs import Log, topic
-from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, dump_text, recorded
+from pykraft.toolkit.log.errors import NotALogError
+from pykraft.toolkit.log.records.image_json import image_to_json
+from pykraft.toolkit.replay.cursor import Cursor
+from tests.toolkit.log.following import WAIT_S, follow
+from tests.toolkit.log.logs import Log, topic
+from tests.toolkit.log.samples import CONTROLLER_DATA, DATA, SEGMENT, dump_text, recorded
 
 pytestmark = pytest.mark.integration
 

@@ -13,21 +13,21 @@ from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import Properties
+from pykraft.core.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
 from pykraft.lab.process import Process
-from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.protocol.api import response_class
 from pykraft.protocol.messages import assign_replicas_to_dirs_request as assign
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
-from pykraft.server.replay import followers
-from pykraft.server.replay.followers import SILENCE_S, Followers
 from pykraft.testing import FaultError, WaitTimeoutError, kafka_cluster, real_kafka, replay, simulated_brokers
+from pykraft.toolkit.replay import followers
+from pykraft.toolkit.replay.followers import SILENCE_S, Followers
 from pykraft.transport import BlockingConnection
-from tests.log_tools.following import WAIT_S, voter_sets
-from tests.log_tools.logs import Log
-from tests.log_tools.samples import DATA
 from tests.support.command import started
+from tests.toolkit.log.following import WAIT_S, voter_sets
+from tests.toolkit.log.logs import Log
+from tests.toolkit.log.samples import DATA
 
 pytestmark = pytest.mark.integration
 

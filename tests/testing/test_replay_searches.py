@@ -3,16 +3,16 @@
 import pytest
 
 from pykraft import open_log
-from pykraft.log.errors import LogError
-from pykraft.log_tools import history
-from pykraft.log_tools.history import Selection
-from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import StoredLog
-from pykraft.server.replay import upcoming
+from pykraft.core.log.errors import LogError
 from pykraft.testing import replay
-from tests.log_tools.logs import Log, change, topic
-from tests.log_tools.samples import DATA
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.timeline import history
+from pykraft.toolkit.log.timeline.history import Selection
+from pykraft.toolkit.log.timeline.points import Window
+from pykraft.toolkit.replay import upcoming
 from tests.support.work import calls_by_thread
+from tests.toolkit.log.logs import Log, change, topic
+from tests.toolkit.log.samples import DATA
 
 pytestmark = pytest.mark.integration
 

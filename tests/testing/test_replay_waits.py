@@ -14,22 +14,22 @@ import pytest
 from pykraft import open_log
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.messages import message
+from pykraft.core.log.batch import encode_batch
+from pykraft.core.log.no_ops import NO_OP_VALUE
 from pykraft.journal import secrets
-from pykraft.log.batch import encode_batch
-from pykraft.log.no_ops import NO_OP_VALUE
-from pykraft.log_tools.history import SubjectError
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import api_name, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
-from pykraft.server.replay import timeouts
 from pykraft.testing import WaitTimeoutError, replay, simulated_brokers
+from pykraft.toolkit.log.timeline.history import SubjectError
+from pykraft.toolkit.replay import timeouts
 from pykraft.transport import BlockingConnection
-from tests.log_tools.following import WAIT_S
-from tests.log_tools.logs import Log, config, topic
-from tests.log_tools.samples import DATA
+from tests.toolkit.log.following import WAIT_S
+from tests.toolkit.log.logs import Log, config, topic
+from tests.toolkit.log.samples import DATA
 
 pytestmark = pytest.mark.integration
 INCIDENT = DATA / "incident/follower"

@@ -5,11 +5,11 @@ import os
 import pytest
 
 from pykraft import testing
-from pykraft.log import metadata_log
-from pykraft.log.files import is_synced, without_sync
+from pykraft.core.log import metadata_log
+from pykraft.core.log.files import is_synced, without_sync
 from pykraft.testing import ControllerError
-from pykraft.testing.quorum_handle import Quorum, quorum_nodes
-from tests.log_tools.samples import DATA
+from pykraft.testing.controllers.quorum_handle import Quorum, quorum_nodes
+from tests.toolkit.log.samples import DATA
 
 pytestmark = pytest.mark.integration
 

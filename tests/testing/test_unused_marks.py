@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.releases import RELEASES
-from pykraft.testing.unused_marks import notes_on_keywords
+from pykraft.core.controller.configs.release_definitions import broker_definitions
+from pykraft.core.controller.releases import RELEASES
+from pykraft.testing.plugin.unused_marks import notes_on_keywords
 
 MARKS = ["kafka_migration", "kafka_cluster", "kafka_broker"]
 USERS_TESTS = """

@@ -212,7 +212,7 @@ def test_a_search_raises_if_the_journal_has_dropped_a_request_that_could_match(c
 
 
 def test_a_search_raises_if_an_event_of_its_name_was_dropped(c, simulated_brokers, monkeypatch):
-    monkeypatch.setattr("pykraft.testing.history.EVENTS_KEPT_MAX", 1)
+    monkeypatch.setattr("pykraft.testing.controllers.history.EVENTS_KEPT_MAX", 1)
     simulated_brokers(1)
     for name in "leader", None:
         with pytest.raises(ControllerError, match="older events have been dropped"):

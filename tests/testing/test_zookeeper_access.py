@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pykraft.testing.zookeeper_access import connected
+from pykraft.testing.controllers.zookeeper_access import connected
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import SessionState
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.core.log.batch import encode_batch
 from pykraft.lab import process
-from pykraft.log.batch import encode_batch
 from pykraft.protocol import frame
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message

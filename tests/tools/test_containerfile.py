@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
-from pykraft.cli.controller_settings import configure
+from pykraft.cli.container import environment, volumes
+from pykraft.cli.controller.settings import configure
 from pykraft.cli.main import main, parse
 from pykraft.client.control import ControlRequestError, send
 from pykraft.common.address import HostPort
-from pykraft.server.container import environment, volumes
 from tests.support.command import started
 from tests.support.proxies import behind_closed_proxy
 

@@ -6,11 +6,11 @@ from random import Random
 import pytest
 
 from pykraft.client.zk_reader import read_contents
-from pykraft.migration.zk_contents import PlainPasswords
-from pykraft.migration.zk_records import other_records, topic_records
+from pykraft.core.migration.zk_contents import PlainPasswords
+from pykraft.core.migration.zk_records import other_records, topic_records
 from pykraft.protocol.api import ApiKey
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from tests.migration.migrating_controller import make
+from tests.core.migration.migrating_controller import make
 from tools.benchmarks import large, large_tree
 from tools.benchmarks.compare import Figure
 from tools.benchmarks.large_cluster import ReceivedMetadata

@@ -4,20 +4,20 @@ import pytest
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
-from pykraft.image.model import ZkMigrationState
+from pykraft.core.image.model import ZkMigrationState
 from pykraft.lab.ports import HOST
-from pykraft.migration_tools.behaviour.listener import Listener
-from pykraft.migration_tools.orchestrator.broker_views import ListeningBrokers
-from pykraft.migration_tools.orchestrator.following import SAMPLED_TOPICS_MAX
-from pykraft.migration_tools.orchestrator.following_check import FollowingCheck, LagLimits
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
-from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from pykraft.toolkit.migration.behaviour.listener import Listener
+from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, NodeState
+from pykraft.toolkit.migration.orchestrator.following_check import FollowingCheck, LagLimits
+from pykraft.toolkit.migration.orchestrator.observation.broker_views import ListeningBrokers
+from pykraft.toolkit.migration.orchestrator.observation.following import SAMPLED_TOPICS_MAX
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
+from pykraft.toolkit.migration.progress.status import StatusFacts, ZooKeeperFacts
 from pykraft.zookeeper.znodes import Controller
-from tests.migration_tools.images import broker, image_of
+from tests.toolkit.migration.images import broker, image_of
 from tools.benchmarks import orchestrator
 from tools.benchmarks.commits import ROOT
 from tools.benchmarks.large_listeners import Listeners

@@ -7,7 +7,7 @@ from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.conformance.endpoint.generator.episodes import AGE_MS
 from pykraft.conformance.endpoint.messages import mapped
 from pykraft.conformance.endpoint.trees import compare, merged
-from pykraft.log.batch import read_header
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.layout import layout

@@ -8,11 +8,11 @@ from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.messages import message
 from pykraft.conformance.endpoint.outcomes import WAITS
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import KRAFT_AUTHORIZER
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.readiness import STARTED
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.frame import decode_response
 from pykraft.testing import cluster

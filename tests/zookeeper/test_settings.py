@@ -6,7 +6,7 @@ The syntax is based on ZooKeeper's Java client. Unlike that client, pykraft acce
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.server.migration.session import _kazoo_port
 from pykraft.zookeeper.settings import ZooKeeperSettingError, jute_maxbuffer, parse_connect
 

@@ -18,12 +18,11 @@ from typing import Any, Final
 from kazoo.client import KazooClient
 
 from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.core.log.batch import iter_batches
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import zookeeper_client
 from pykraft.lab.ports import HOST
-from pykraft.lab.watch import Watch
-from pykraft.log.batch import iter_batches
 from pykraft.protocol import frame
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -42,6 +41,7 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.rehearsal.lab_migrate.watch import Watch
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths, znodes
 from tools.benchmarks import tree

@@ -46,11 +46,11 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 import pykraft
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.readiness import STARTED
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing import cluster
 from tools.benchmarks import coordinators
 from tools.benchmarks.admin_cluster import HEAP_MB, JVM_OPTIONS

@@ -32,12 +32,12 @@ import trio
 
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.client.metadata_log import FETCH_BYTES
-from pykraft.image.model import ResourceType
+from pykraft.core.image.model import ResourceType
+from pykraft.core.log.batch import iter_headers, whole_batches
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.ports import HOST
-from pykraft.log.batch import iter_headers, whole_batches
 from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData

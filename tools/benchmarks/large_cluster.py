@@ -26,11 +26,11 @@ from pykraft.lab.facts import zookeeper_client
 from pykraft.lab.ports import HOST
 from pykraft.lab.process import LogReader
 from pykraft.lab.quorum import PYKRAFT, Quorum
-from pykraft.lab.watch import Watch
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
+from pykraft.rehearsal.lab_migrate.watch import Watch
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths
 from tools.benchmarks import large_tree, turns

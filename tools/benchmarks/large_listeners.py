@@ -11,9 +11,8 @@ from typing import Any
 import trio
 
 from pykraft.common.ports import open_listeners
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.lab.ports import HOST
-from pykraft.migration_tools.orchestrator.following import SAMPLED_TOPICS_MAX, hosted_topics
 from pykraft.protocol.api import ApiKey, spec
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_request, encode_response
@@ -21,6 +20,7 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages import metadata_response as metadata
 from pykraft.protocol.messages import offset_for_leader_epoch_response as epochs
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
+from pykraft.toolkit.migration.orchestrator.observation.following import SAMPLED_TOPICS_MAX, hosted_topics
 from pykraft.transport import FrameStream
 
 

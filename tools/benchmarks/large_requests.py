@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.controller.errors import PARTITIONS_NAMED_MAX
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.core.controller.errors import PARTITIONS_NAMED_MAX
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import alter_partition_reassignments_request as reassignments
 from pykraft.protocol.messages import alter_partition_request as partitions

@@ -48,7 +48,7 @@ _REPLAY = """
 import json, sys
 from pathlib import Path
 from pykraft.common.progress import Bar
-from pykraft.log_tools.reader import StoredLog
+from pykraft.toolkit.log.files.reader import StoredLog
 from tools.benchmarks.start import resident_mb
 import os, time
 before, begun = resident_mb(os.getpid()), time.perf_counter()
@@ -61,7 +61,7 @@ print(json.dumps({"bytes": (resident_mb(os.getpid()) - before) * 1024 * 1024, "p
 _APPEND = """
 import json, os, sys, time
 from pathlib import Path
-from pykraft.log import batch, metadata_log
+from pykraft.core.log import batch, metadata_log
 from tools.benchmarks.log_sample import Cluster, values
 spent = {"crc": 0.0, "encode": 0.0, "fsync": 0.0}
 def timed(module, name, what):

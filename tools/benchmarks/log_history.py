@@ -15,7 +15,7 @@ from tools.benchmarks.log_week import CLUSTER_ID
 
 _READ_HISTORY: Final = """
 import sys, trio
-from pykraft.migration_tools.past_records import whole_history
+from pykraft.toolkit.migration.log_history.past_records import whole_history
 history = trio.run(whole_history, [sys.argv[1]], None, int(sys.argv[2]))
 sys.exit(history is None or (history.delta.snapshot_offset or 0) > 1)
 """

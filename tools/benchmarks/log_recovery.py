@@ -12,9 +12,9 @@ from pathlib import Path
 from statistics import median
 from typing import Final
 
+from pykraft.core.log.batch import encode_batch, encode_batches
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab.cluster import new_cluster_id
-from pykraft.log.batch import encode_batch, encode_batches
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.message import Message
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record

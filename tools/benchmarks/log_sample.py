@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pykraft.log.batch import BATCH_RECORDS_MAX, encode_batch, encode_control_batch
-from pykraft.log.quorum_state import write_quorum_state
-from pykraft.log.segment import segment_name
+from pykraft.core.log.batch import BATCH_RECORDS_MAX, encode_batch, encode_control_batch
+from pykraft.core.log.quorum_state import write_quorum_state
+from pykraft.core.log.segment import segment_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.leader_change_message import Voter as LogVoter

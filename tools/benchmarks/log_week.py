@@ -13,21 +13,21 @@ from collections import defaultdict
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.records import register_broker_record
-from pykraft.image.replay import apply_values
-from pykraft.image.snapshot import snapshot_records
-from pykraft.log.batch import BATCH_RECORDS_MAX, encode_batch
-from pykraft.log.checkpoint import CheckpointWriter
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.no_ops import NO_OP_VALUE
-from pykraft.log.segment import segment_name
-from pykraft.log_tools.reader import StoredLog
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.records import register_broker_record
+from pykraft.core.image.replay import apply_values
+from pykraft.core.image.snapshot import snapshot_records
+from pykraft.core.log.batch import BATCH_RECORDS_MAX, encode_batch
+from pykraft.core.log.checkpoint import CheckpointWriter
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.no_ops import NO_OP_VALUE
+from pykraft.core.log.segment import segment_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.uuids import Uuid
+from pykraft.toolkit.log.files.reader import StoredLog
 from tools.benchmarks.log_sample import EPOCH, TIMESTAMP_MS, Cluster, write_log
 
 CLUSTER: Final = Cluster(partitions=20_000, partitions_per_topic=50, brokers=30)

@@ -15,15 +15,15 @@ import time
 from pathlib import Path
 
 from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.core.log.batch import Batch, iter_batches
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.errors import LabError
 from pykraft.lab.ports import HOST
-from pykraft.lab.watch import Status, Watch
-from pykraft.log.batch import Batch, iter_batches
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.rehearsal.lab_migrate.watch import Status, Watch
 from tools.benchmarks import tree
 from tools.benchmarks.compare import Figure, alternating_runs, parser, progress, report, work_folder
 

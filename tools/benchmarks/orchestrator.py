@@ -23,12 +23,12 @@ from pykraft.broker.background import BackgroundLoop
 from pykraft.broker.broker import server_of
 from pykraft.client.metadata_log import fetch_request, set_replica
 from pykraft.common.wording import some
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.lab import jars
 from pykraft.lab.facts import zookeeper_client
 from pykraft.lab.ports import HOST
-from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.protocol.api import ApiKey
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
 from tools.benchmarks import large_tree, tree
 from tools.benchmarks.commits import ROOT, unpack

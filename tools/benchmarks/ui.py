@@ -27,9 +27,9 @@ from urllib.request import ProxyHandler, build_opener
 from playwright.sync_api import Browser, Page, ViewportSize, sync_playwright
 
 from pykraft import open_log
+from pykraft.core.log.batch import encode_batch
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.ports import HOST, free_port
-from pykraft.log.batch import encode_batch
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from tools.benchmarks.compare import Figure, parser, progress, report, work_folder

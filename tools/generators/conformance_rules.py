@@ -18,7 +18,7 @@ from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.commands import command
 from pykraft.conformance.matrix import escape_markdown
 from pykraft.conformance.report import Verdict, releases, result
-from pykraft.controller.releases import RELEASES
+from pykraft.core.controller.releases import RELEASES
 
 DIRECTORY: Final = Path(__file__).parents[2] / "docs" / "conformance" / "rules"
 TOPICS: Final = Path(__file__).with_name("conformance_topics.toml")

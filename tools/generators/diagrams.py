@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from pykraft.broker.groups import group
 from pykraft.broker.transactions import transaction
-from pykraft.controller.heartbeats import (
+from pykraft.core.controller.heartbeats import (
     EXPIRY_TRANSITIONS,
     HEARTBEAT_TRANSITIONS,
     BrokerControlState,
@@ -17,8 +17,8 @@ from pykraft.controller.heartbeats import (
     RequestedState,
     Transition,
 )
-from pykraft.migration import states
-from pykraft.raft import roles
+from pykraft.core.migration import states
+from pykraft.core.raft import roles
 from tools.generators import page_parts
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "internals" / "states.md"

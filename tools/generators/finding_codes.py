@@ -6,7 +6,7 @@ import textwrap
 from pathlib import Path
 from typing import Final
 
-from pykraft.migration_tools.codes import Code
+from pykraft.toolkit.migration.codes import Code
 from tools.generators import page_parts
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/migration-checks.md"

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from pykraft.controller.log_lines import KAFKA_LOGGERS, LogLine
+from pykraft.core.controller.log_lines import KAFKA_LOGGERS, LogLine
 from tools.generators import page_parts
 from tools.generators.page_parts import table
 

@@ -6,7 +6,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
-from pykraft.controller.migration_differences import Difference
+from pykraft.core.controller.migration_differences import Difference
 from tools.generators import page_parts
 from tools.generators.page_parts import table
 

@@ -15,12 +15,12 @@ from pykraft.broker import settings as broker
 from pykraft.broker.registry import handled_apis
 from pykraft.broker.unsupported import REJECTED_APIS
 from pykraft.config.errors import ConfigError
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
-from pykraft.controller.configs.group_definitions import group_config_definitions
-from pykraft.controller.configs.topic_definitions import topic_configs
-from pykraft.controller.known_keys import KNOWN
-from pykraft.controller.releases import RELEASES, Release
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.core.controller.configs.controller_config import SETTINGS, ControllerConfig
+from pykraft.core.controller.configs.group_definitions import group_config_definitions
+from pykraft.core.controller.configs.topic_definitions import topic_configs
+from pykraft.core.controller.known_keys import KNOWN
+from pykraft.core.controller.releases import RELEASES, Release
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.api_tables import APIS
 from pykraft.security import support
@@ -32,11 +32,10 @@ ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = ROOT / "docs" / "reference/supported.md"
 
 READERS: Final = (
-    "migration/passwords.py",
+    "core/migration/passwords.py",
     "server/**/*.py",
     "config/*.py",
-    "controller/*.py",
-    "cli/controller*.py",
+    "core/controller/*.py",
     "cli/controller/*.py",
 )
 """The modules that read settings by name, in addition to the fields of ControllerConfig."""
@@ -103,7 +102,6 @@ def features() -> str:
 def named_in_source() -> set[str]:
     """Return the settings that occur as string literals in the modules that read settings."""
     paths = [path for pattern in READERS for path in (ROOT / "pykraft").glob(pattern)]
-    paths = [path for path in paths if path.parent.name != "container"]  # It only translates variables to settings.
     nodes = (node for path in paths for node in ast.walk(ast.parse(path.read_text("utf-8"))))
     return {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)} & KNOWN
 

@@ -35,7 +35,7 @@ from pykraft.conformance.causes import causes
 from pykraft.conformance.controller.migration.znodes import Znodes
 from pykraft.conformance.matrix import LEGEND, Matrix
 from pykraft.conformance.report import Report, load, summary
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.jvm import jvm_command

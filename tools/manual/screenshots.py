@@ -62,7 +62,7 @@ def serving(*arguments: str | Path) -> Iterator[str]:
 
 def pictures() -> tuple[Picture, ...]:
     """Return the definitions of the manual's screenshots."""
-    from tests.ui.migrating import migration_page  # The tests import this module.
+    from tests.toolkit.ui.migrating import migration_page  # The tests import this module.
 
     log = partial(serving, "log", "view", "tests/data/replay/4.4.0")
     journal = partial(serving, "journal", "view", "tests/data/journal/kafka-3.9.1.journal")

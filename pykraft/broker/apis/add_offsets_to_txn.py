@@ -15,7 +15,7 @@ from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
 from pykraft.broker.transactions.transaction import Producer
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.add_offsets_to_txn_request import AddOffsetsToTxnRequestData
 from pykraft.protocol.messages.add_offsets_to_txn_response import AddOffsetsToTxnResponseData

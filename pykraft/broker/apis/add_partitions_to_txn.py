@@ -17,8 +17,8 @@ from pykraft.broker.transactions.transaction import VERSION_2, PartitionName, Pr
 from pykraft.broker.transactions.verifier import OF_BROKERS_SINCE
 from pykraft.common.partitions import by_topic
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import add_partitions_to_txn_response as m

@@ -16,11 +16,11 @@ from pykraft.broker.dynamic_configs import change_problem
 from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
 from pykraft.common.java.numbers import parse_integer
-from pykraft.controller.alter_configs import OpType, altered_loggers, incremental_changes
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.configs.effective import broker_configs
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.core.controller.alter_configs import OpType, altered_loggers, incremental_changes
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.configs.effective import broker_configs
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_configs_response as legacy

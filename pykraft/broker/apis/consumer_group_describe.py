@@ -13,9 +13,9 @@ from pykraft.broker.groups.consumer_environment import enabled_environment
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.registry import handles
 from pykraft.common.partitions import by_topic
-from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType, authorized_operations
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import consumer_group_describe_response as r

@@ -26,8 +26,8 @@ from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.groups.shard import Shard
 from pykraft.broker.patterns.matching import matched
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequestData

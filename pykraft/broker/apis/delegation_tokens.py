@@ -10,10 +10,10 @@ from typing import Any, Final, cast
 from pykraft.broker.context import ClientContext
 from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import NODE_PRINCIPAL, AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError
-from pykraft.controller.tokens import token_hmac
-from pykraft.image.model import DelegationToken
+from pykraft.core.controller.authorizer import NODE_PRINCIPAL, AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.tokens import token_hmac
+from pykraft.core.image.model import DelegationToken
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

@@ -10,8 +10,8 @@ from pykraft.broker.groups.deletion import delete_offsets
 from pykraft.broker.groups.group import Operation
 from pykraft.broker.groups.shard import Shard
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.delete_groups_request import DeleteGroupsRequestData

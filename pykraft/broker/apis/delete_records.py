@@ -10,9 +10,9 @@ from pykraft.broker.registry import handles
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.replica_manager import wait_for
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import delete_records_response as m

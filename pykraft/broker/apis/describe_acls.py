@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
-from pykraft.controller.acls import acls_to_describe, check_describe_acls_body, describe_acls
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.acls import acls_to_describe, check_describe_acls_body, describe_acls
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError

@@ -9,10 +9,10 @@ from enum import IntEnum
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
-from pykraft.controller.quotas import CLIENT_ID, IP, USER
-from pykraft.image.model import QuotaEntity
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.quotas import CLIENT_ID, IP, USER
+from pykraft.core.image.model import QuotaEntity
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_client_quotas_request import ComponentData, DescribeClientQuotasRequestData

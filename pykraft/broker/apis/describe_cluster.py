@@ -5,7 +5,7 @@ from __future__ import annotations
 from pykraft.broker.context import ClientContext
 from pykraft.broker.metadata.metadata_cache import nodes
 from pykraft.broker.registry import handles
-from pykraft.controller.describe_cluster import EndpointType, cluster_operations, endpoint_mismatch
+from pykraft.core.controller.describe_cluster import EndpointType, cluster_operations, endpoint_mismatch
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponseData

@@ -13,10 +13,10 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.settings import is_obeyed, reason_without_effect
 from pykraft.config.values import ConfigType
-from pykraft.controller.configs.topic_definitions import topic_configs
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.configs.topic_definitions import topic_configs
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData
 from pykraft.protocol.messages.describe_configs_response import DescribeConfigsResponseData

@@ -11,8 +11,8 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.groups.group import STABLE, Group
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType, authorized_operations
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_groups_request import DescribeGroupsRequestData

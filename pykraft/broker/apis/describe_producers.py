@@ -5,8 +5,8 @@ from __future__ import annotations
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.common.topic_names import topic_name_problem
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import describe_producers_response as m

@@ -13,10 +13,10 @@ from pykraft.broker.metadata.metadata_cache import missing_topic_error, nodes, o
 from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
-from pykraft.controller.errors import ApiError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, PartitionRegistration
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType, authorized_operations
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_topic_partitions_request import DescribeTopicPartitionsRequestData

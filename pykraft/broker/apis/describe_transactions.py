@@ -11,8 +11,8 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id
 from pykraft.common.partitions import by_topic
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import describe_transactions_response as m

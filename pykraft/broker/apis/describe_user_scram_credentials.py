@@ -9,9 +9,9 @@ from collections import Counter
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.scram import ScramMechanism
-from pykraft.image.model import ScramKey
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.scram import ScramMechanism
+from pykraft.core.image.model import ScramKey
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequestData

@@ -11,7 +11,7 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
 from pykraft.broker.transactions.transaction import VERSION_2, Producer
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.end_txn_request import EndTxnRequestData
 from pykraft.protocol.messages.end_txn_response import EndTxnResponseData

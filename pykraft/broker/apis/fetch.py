@@ -27,10 +27,10 @@ from pykraft.broker.replication.partition_read import Fetcher, rejected
 from pykraft.broker.replication.session_cache import NEW_SESSION, NO_SESSION, FetchSessionCache
 from pykraft.broker.settings import number
 from pykraft.client.metadata_log import REPLICA_STATE_SINCE
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import default_error
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import default_error
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import RequestHead

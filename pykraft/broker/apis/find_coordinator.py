@@ -18,8 +18,8 @@ from pykraft.broker.metadata.metadata_cache import nodes
 from pykraft.broker.registry import handles
 from pykraft.broker.topic_creation import TopicCreator
 from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError, default_error
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError, default_error
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData

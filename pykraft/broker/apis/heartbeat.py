@@ -6,7 +6,7 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.heartbeat_request import HeartbeatRequestData

@@ -13,8 +13,8 @@ from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id, for_version
 from pykraft.broker.transactions.producer_ids import ProducerIds
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError, default_error
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError, default_error
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData

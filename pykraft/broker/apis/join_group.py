@@ -12,8 +12,8 @@ from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.groups.shard import AnyGroup
 from pykraft.broker.registry import handles
 from pykraft.broker.settings import number
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.join_group_request import JoinGroupRequestData

@@ -7,7 +7,7 @@ from typing import Final
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.leave_group_request import LeaveGroupRequestData
 from pykraft.protocol.messages.leave_group_response import LeaveGroupResponseData, MemberResponse

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.list_client_metrics_resources_request import ListClientMetricsResourcesRequestData

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import GroupCoordinator
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.list_groups_request import ListGroupsRequestData
 from pykraft.protocol.messages.list_groups_response import ListedGroup, ListGroupsResponseData

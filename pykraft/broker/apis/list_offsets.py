@@ -13,8 +13,8 @@ from typing import Final
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.replication.partition import SimulatedPartition
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import list_offsets_response as m

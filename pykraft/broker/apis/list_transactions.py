@@ -10,7 +10,7 @@ from pykraft.broker.patterns.matching import matched
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator
 from pykraft.broker.transactions.transaction import State
-from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages import list_transactions_response as m
 from pykraft.protocol.messages.list_transactions_request import ListTransactionsRequestData

@@ -10,8 +10,8 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_replica_log_dirs_response as altered

@@ -15,11 +15,11 @@ from pykraft.broker.metadata.metadata_cache import missing_topic_error, nodes, o
 from pykraft.broker.registry import handles
 from pykraft.broker.topic_creation import TopicCreator
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.authorizer import AclOperation, AclResourceType, authorized_operations
-from pykraft.controller.describe_cluster import cluster_operations
-from pykraft.controller.errors import ApiError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, PartitionRegistration
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType, authorized_operations
+from pykraft.core.controller.describe_cluster import cluster_operations
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import metadata_response as m

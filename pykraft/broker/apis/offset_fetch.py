@@ -15,8 +15,8 @@ from pykraft.broker.groups.group import Group
 from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.groups.topics import topic_error, topic_name
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import offset_fetch_response as r

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages import offset_for_leader_epoch_response as m
 from pykraft.protocol.messages.offset_for_leader_epoch_request import (

@@ -10,7 +10,7 @@ from typing import Any
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.unsupported import REJECTED_APIS
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.gate import NoResponseError
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode

@@ -21,10 +21,10 @@ from pykraft.broker.storage.log_validator import InvalidRecordsError, is_transac
 from pykraft.broker.transactions.coordinator import authorize_transactional_id
 from pykraft.broker.transactions.verifier import Verifier
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError, default_error
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError, default_error
+from pykraft.core.log.batch import read_header
 from pykraft.gate import NoResponseError, OneWayRequestError
-from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages import produce_response as m

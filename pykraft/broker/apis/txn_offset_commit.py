@@ -18,8 +18,8 @@ from pykraft.broker.groups.writer import coordinator_errors
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import authorize_transactional_id
 from pykraft.broker.transactions.verifier import Verifier
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import default_error
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import default_error
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import txn_offset_commit_response as r

@@ -16,8 +16,8 @@ from pykraft.broker.settings import number
 from pykraft.broker.storage.record_batch import Marker
 from pykraft.broker.transactions.transaction import VERSION_2, PartitionName
 from pykraft.common.partitions import by_topic
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import write_txn_markers_response as m

@@ -13,7 +13,7 @@ from pykraft.broker.state import BrokerState, SimulatedBrokerError
 from pykraft.broker.wakeup import Wakeup
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
 from pykraft.client.metadata_log import FetchError
-from pykraft.log.errors import CorruptBatchError
+from pykraft.core.log.errors import CorruptBatchError
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message

@@ -16,9 +16,9 @@ from pykraft.broker.controller_client.channel import (
     ControllerChannel,
     is_from_standby,
 )
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import Release
-from pykraft.controller.result import Requester
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
+from pykraft.core.controller.result import Requester
 from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode, error_name

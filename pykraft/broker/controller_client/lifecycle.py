@@ -14,8 +14,8 @@ from pykraft.broker.controller_client.channel import BACKOFF_S_MAX, BACKOFF_S_MI
 from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET, BrokerIdentity
 from pykraft.broker.state import BrokerState, SimulatedBrokerError
 from pykraft.common import real_time
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.protocol.messages.broker_registration_request import Feature, Listener

@@ -8,7 +8,7 @@ from typing import Generic, Protocol, TypeVar
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.coordinator.state_partition import StatePartition
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
 

@@ -12,8 +12,8 @@ from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.groups.shard import Shard
 from pykraft.broker.groups.topics import partition_error, topic_name
 from pykraft.broker.settings import number
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError, default_error
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError, default_error
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 

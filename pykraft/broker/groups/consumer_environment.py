@@ -10,12 +10,12 @@ from pykraft.broker.groups.consumer.group import ConsumerGroup
 from pykraft.broker.groups.consumer.records import load
 from pykraft.broker.groups.group import GroupSettings
 from pykraft.broker.groups.settings import classic_settings
-from pykraft.controller.configs.effective import broker_configs
-from pykraft.controller.errors import ApiError
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import GROUP_VERSION
-from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.core.controller.configs.effective import broker_configs
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import GROUP_VERSION
+from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode
 
 

@@ -12,10 +12,10 @@ from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.groups.shard import SETTINGS, AnyGroup, Shard
 from pykraft.broker.registry import part
 from pykraft.broker.settings import number
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError, default_error
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError, default_error
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 
 

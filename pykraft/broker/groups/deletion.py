@@ -10,7 +10,7 @@ from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from pykraft.broker.groups.offset_manager import offset_record
 from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.groups.shard import Shard, group_tombstone
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 
 
 def delete_topics(shard: Shard, is_deleted: Callable[[str], bool], *, is_certain: bool) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import GroupCoordinator
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
 

@@ -9,8 +9,8 @@ from pykraft.broker.groups.offsets import NO_PRODUCER, Commit, Deletion, Marker,
 from pykraft.broker.groups.offsets_topic import OffsetRecord, encode_record
 from pykraft.broker.groups.writer import Writer, coordinator_errors
 from pykraft.broker.storage.record_batch import read_marker
-from pykraft.controller.errors import ApiError, default_error
-from pykraft.log.batch import BatchHeader, read_header
+from pykraft.core.controller.errors import ApiError, default_error
+from pykraft.core.log.batch import BatchHeader, read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.offset_commit_key import OffsetCommitKey
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pykraft.broker.groups.group import GroupSettings
 from pykraft.broker.settings import number
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 
 
 def classic_settings(config: ControllerConfig) -> GroupSettings:

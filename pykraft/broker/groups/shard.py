@@ -30,8 +30,8 @@ from pykraft.broker.groups.settings import classic_settings
 from pykraft.broker.groups.writer import CLASSIC_GROUP_ERRORS, CONSUMER_GROUP_ERRORS, Writer, coordinator_errors
 from pykraft.broker.settings import number
 from pykraft.broker.storage.record_batch import decode_records
-from pykraft.controller.errors import ApiError
-from pykraft.log.batch import read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.group_metadata_key import GroupMetadataKey
 from pykraft.protocol.messages.group_metadata_value import GroupMetadataValue

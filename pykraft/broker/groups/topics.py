@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pykraft.broker.context import ClientContext
-from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 

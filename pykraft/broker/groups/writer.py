@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from pykraft.broker.coordinator.records import KeyAndValue
 from pykraft.broker.coordinator.state_partition import StatePartition
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import EncodeError, ErrorCode
 
 _WRITE_ERRORS: Final = {

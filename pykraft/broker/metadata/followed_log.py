@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias, TypeVar
 
 from pykraft.client.metadata_log import replay_snapshot
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.replay import apply_values
-from pykraft.log.batch import (
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.replay import apply_values
+from pykraft.core.log.batch import (
     Batch,
     ControlRecordType,
     check_crc,

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from pykraft.common.topic_names import topic_name_problem
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import PartitionRegistration
 from pykraft.protocol.errors import ErrorCode
 
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from pykraft.image.model import BrokerRegistration, Endpoint, PartitionRegistration, TopicImage
-from pykraft.migration.propagator import LEADER_DURING_DELETE
+from pykraft.core.image.model import BrokerRegistration, Endpoint, PartitionRegistration, TopicImage
+from pykraft.core.migration.propagator import LEADER_DURING_DELETE
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from pykraft.migration.propagator import ControlRequest
+from pykraft.core.migration.propagator import ControlRequest
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState
 from pykraft.protocol.uuids import Uuid

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from pykraft.broker.metadata.zk_metadata import ZkMetadata
 from pykraft.broker.metadata.zk_replica_rules import PartitionName, ReplicaRules
-from pykraft.migration.propagator import ControlRequest, RequestType
+from pykraft.core.migration.propagator import ControlRequest, RequestType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

@@ -13,7 +13,7 @@ from pykraft.broker.client_quotas import ClientQuotas
 from pykraft.broker.context import BrokerServices, ClientContext, InjectedError
 from pykraft.broker.network.connection_quota import ConnectionQuota
 from pykraft.broker.unsupported import HEARTBEAT_VERSIONS, NEW_HEARTBEATS, REJECTED_APIS, missing_feature
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.protocol.api import ApiKey, ApiSpec, api_name, response_class
 from pykraft.protocol.errors import ErrorCode

@@ -22,7 +22,7 @@ from pykraft.broker.state import BrokerState
 from pykraft.broker.unsupported import gets_random_controller, is_librdkafka, served_versions
 from pykraft.common import real_time
 from pykraft.common.ports import open_listeners
-from pykraft.controller.authorizer import NODE_PRINCIPAL
+from pykraft.core.controller.authorizer import NODE_PRINCIPAL
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError

@@ -7,7 +7,7 @@ from pykraft.broker.state import BrokerState
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, listener_prefix
 from pykraft.config.listeners import SecurityProtocol
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import SecuritySettings
 from pykraft.security.support import check_listener

@@ -22,7 +22,7 @@ from pykraft.broker.patterns.characters import (
     unicode_class,
     union,
 )
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
 PATTERN_INSTRUCTIONS_MAX: Final = 10_000

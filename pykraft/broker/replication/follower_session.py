@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 
 from pykraft.broker.replication.partition import ReplicaHost, SimulatedPartition
 from pykraft.broker.settings import number
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchRequestData, FetchTopic, ForgottenTopic
 from pykraft.protocol.messages.fetch_response import FetchResponseData

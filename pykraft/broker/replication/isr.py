@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration, TopicPartition
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import PartitionRegistration, TopicPartition
 from pykraft.protocol.messages import alter_partition_request as m
 
 _BROKER_EPOCHS_SINCE: Final = 3

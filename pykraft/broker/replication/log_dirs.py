@@ -15,7 +15,7 @@ from pykraft.broker.controller_client.channel import ControllerChannel
 from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import assign_replicas_to_dirs_request as dirs
 from pykraft.protocol.uuids import Uuid

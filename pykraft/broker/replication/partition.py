@@ -18,10 +18,10 @@ from pykraft.broker.storage.log_validator import LogConfig, validate
 from pykraft.broker.storage.record_batch import Marker, encode_marker, split_batches, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import Release
-from pykraft.image.model import NO_LEADER, PartitionRegistration
-from pykraft.log.batch import check_crc, read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration
+from pykraft.core.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_partition_response
 from pykraft.protocol.messages.fetch_request import FetchPartition

@@ -12,7 +12,7 @@ from pykraft.broker.replication.partition import Presence, SimulatedPartition
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.storage.compression import Compression
 from pykraft.broker.storage.replica_log import SimulatedLog
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import fetch_response as m
 from pykraft.protocol.messages.fetch_request import FetchPartition

@@ -17,7 +17,7 @@ from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
 from pykraft.client.api_versions import NodeApiVersions
 from pykraft.client.metadata_log import set_replica
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages import list_offsets_request as offsets
 from pykraft.protocol.messages.fetch_response import FetchResponseData

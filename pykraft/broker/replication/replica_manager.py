@@ -21,12 +21,12 @@ from pykraft.broker.storage.record_batch import encode_batch
 from pykraft.broker.storage.replica_log import Storage
 from pykraft.broker.wakeup import Wakeup
 from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.effective import broker_configs, topic_defaults
-from pykraft.controller.errors import ApiError, default_error
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, PartitionRegistration, ResourceType, TopicPartition
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.effective import broker_configs, topic_defaults
+from pykraft.core.controller.errors import ApiError, default_error
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration, ResourceType, TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.uuids import Uuid

@@ -11,7 +11,7 @@ from pykraft.broker.controller_client.channel import ControllerChannel
 from pykraft.broker.replication.isr import alter_partition_request
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_response import AlterPartitionResponseData

@@ -8,7 +8,7 @@ from typing import Final
 from pykraft.broker.replication.fetch_session import FetchSession
 from pykraft.broker.replication.partition_read import TOPIC_IDS_SINCE, Fetcher
 from pykraft.broker.replication.replica_manager import ReplicaManager
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.transaction_index import EndedTransaction
-from pykraft.log.batch import TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
+from pykraft.core.log.batch import TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
 
 
 def committed_batches(log: SimulatedLog, offset: int) -> Iterator[tuple[BatchHeader, bytes]]:

@@ -15,8 +15,8 @@ from pykraft.broker.storage.record_batch import records_of, with_crc
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.retention import batch_segments
 from pykraft.broker.storage.segments import Segment
-from pykraft.log import batch_walk
-from pykraft.log.batch import (
+from pykraft.core.log import batch_walk
+from pykraft.core.log.batch import (
     COMPRESSION_MASK,
     DELETE_HORIZON_ATTRIBUTE,
     TRANSACTIONAL_ATTRIBUTE,

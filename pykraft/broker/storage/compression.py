@@ -12,7 +12,7 @@ from typing import Final
 
 import cramjam
 
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
 DECOMPRESSED_BYTES_MAX: Final = 256 * 1024 * 1024

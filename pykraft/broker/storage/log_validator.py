@@ -10,9 +10,9 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.broker.storage.compression import Compression, compress
 from pykraft.broker.storage.record_batch import read_records, records_of, renumbered, summarize, with_crc
-from pykraft.controller.configs.topic_values import topic_value
-from pykraft.controller.errors import ApiError
-from pykraft.log.batch import (
+from pykraft.core.controller.configs.topic_values import topic_value
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log.batch import (
     COMPRESSION_MASK,
     HEADER_SIZE,
     LENGTH_OVERHEAD,

@@ -12,8 +12,8 @@ from typing import Final
 
 from pykraft.broker.storage.record_batch import Marker, read_marker
 from pykraft.broker.storage.transaction_index import TransactionIndex
-from pykraft.controller.errors import ApiError
-from pykraft.log.batch import CONTROL_ATTRIBUTE, TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log.batch import CONTROL_ATTRIBUTE, TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
 from pykraft.protocol.errors import ErrorCode
 
 BATCHES_KEPT: Final = 5

@@ -1,6 +1,6 @@
 """The record batches of topics: builds, stamps and reads them; no IO. Source: DefaultRecordBatch.java.
 
-Unlike the batches of the metadata log in `pykraft.log.batch`, they have keys, timestamps and compression.
+Unlike the batches of the metadata log in `pykraft.core.log.batch`, they have keys, timestamps and compression.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 from crc32c import crc32c
 
 from pykraft.broker.storage.compression import Compression, decompress
-from pykraft.controller.errors import ApiError
-from pykraft.log import batch_walk
-from pykraft.log.batch import (
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log import batch_walk
+from pykraft.core.log.batch import (
     COMPRESSION_MASK,
     CONTROL_ATTRIBUTE,
     CRC_START,

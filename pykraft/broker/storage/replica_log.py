@@ -19,7 +19,7 @@ from pykraft.broker.storage.record_batch import Record, decode_records
 from pykraft.broker.storage.segments import Segment, Segments
 from pykraft.broker.storage.transaction_index import EndedTransaction
 from pykraft.common import real_time
-from pykraft.log.batch import BatchHeader, read_header
+from pykraft.core.log.batch import BatchHeader, read_header
 
 _INDEX_INTERVAL_BYTES: Final = 4096
 """Kafka's default of index.interval.bytes."""

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from pykraft.log.batch import BatchHeader
+from pykraft.core.log.batch import BatchHeader
 
 
 class Segment(msgspec.Struct, gc=False):

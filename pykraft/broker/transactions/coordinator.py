@@ -12,8 +12,8 @@ from pykraft.broker.coordinator.state_partition import StatePartition
 from pykraft.broker.registry import part
 from pykraft.broker.transactions.shard import Shard
 from pykraft.broker.transactions.transaction import Transaction
-from pykraft.controller.authorizer import AclOperation, AclResourceType
-from pykraft.controller.errors import ApiError, default_error
+from pykraft.core.controller.authorizer import AclOperation, AclResourceType
+from pykraft.core.controller.errors import ApiError, default_error
 from pykraft.protocol.errors import ErrorCode
 
 TRANSACTIONS_TOPIC: Final = "__transaction_state"

@@ -15,8 +15,8 @@ from pykraft.broker.storage.record_batch import Marker
 from pykraft.broker.transactions.peer_pool import PeerPool
 from pykraft.broker.transactions.transaction import PartitionName
 from pykraft.common.partitions import by_topic
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import NO_LEADER
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.model import NO_LEADER
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import write_txn_markers_request as m
 

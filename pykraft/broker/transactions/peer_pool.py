@@ -12,9 +12,9 @@ import trio
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.controller_client.channel import CONNECTION_ERRORS, REQUEST_TIMEOUT_S
 from pykraft.broker.replication.peers import PeerConnection, connect_to_broker
-from pykraft.controller.errors import ApiError
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

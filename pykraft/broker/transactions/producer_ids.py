@@ -8,7 +8,7 @@ import trio
 
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.registry import part
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 

@@ -18,8 +18,8 @@ from pykraft.broker.transactions.markers import MarkerSender
 from pykraft.broker.transactions.producer_ids import ProducerIds
 from pykraft.broker.transactions.transaction import PartitionName, Producer, State, Transaction
 from pykraft.broker.transactions.transaction_table import TransactionTable
-from pykraft.controller.errors import ApiError, default_error
-from pykraft.image.metadata_version import TRANSACTION_VERSION
+from pykraft.core.controller.errors import ApiError, default_error
+from pykraft.core.image.metadata_version import TRANSACTION_VERSION
 from pykraft.protocol.errors import ErrorCode
 
 RETRY_S: Final = 0.1

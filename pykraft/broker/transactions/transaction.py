@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pykraft.broker.storage.producer_state import EPOCH_MAX
-from pykraft.controller.errors import ApiError, default_error
+from pykraft.core.controller.errors import ApiError, default_error
 from pykraft.protocol.errors import ErrorCode
 
 PartitionName: TypeAlias = tuple[str, int]

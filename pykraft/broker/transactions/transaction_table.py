@@ -15,7 +15,7 @@ from pykraft.broker.coordinator.records import KeyAndValue
 from pykraft.broker.storage.record_batch import Marker, Record
 from pykraft.broker.transactions.records import decode_record, encode_record
 from pykraft.broker.transactions.transaction import TRANSITIONS, Event, PartitionName, Producer, State, Transaction
-from pykraft.controller.errors import ApiError, default_error
+from pykraft.core.controller.errors import ApiError, default_error
 from pykraft.protocol.errors import ErrorCode
 
 

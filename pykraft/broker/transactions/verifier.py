@@ -22,8 +22,8 @@ from pykraft.broker.transactions.peer_pool import PeerPool
 from pykraft.broker.transactions.transaction import PartitionName
 from pykraft.common.partitions import by_topic
 from pykraft.config.values import is_enabled
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import NO_LEADER
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.model import NO_LEADER
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import add_partitions_to_txn_request as m
 

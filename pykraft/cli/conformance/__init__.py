@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from pykraft.cli.common import add_subcommands
+from pykraft.cli.shared.common import add_subcommands
 
 SUBCOMMANDS: Final = {
     "controller": ("conformance.controller:add_controller", "test a running KRaft controller"),

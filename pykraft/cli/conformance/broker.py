@@ -14,8 +14,8 @@ from typing import TypeVar
 import trio
 
 from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
-from pykraft.cli.common import UsageError, say
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, changed, given, interruptible, selection
+from pykraft.cli.shared.common import UsageError, say
 from pykraft.common.wording import listed
 from pykraft.conformance import broker, zk_broker
 from pykraft.conformance.broker.process import NAMES, AttachedProcess, BrokerProcess, CommandProcess

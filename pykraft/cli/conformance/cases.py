@@ -6,7 +6,7 @@ import argparse
 
 import msgspec
 
-from pykraft.cli.common import DONE, json_option
+from pykraft.cli.shared.common import DONE, json_option
 from pykraft.conformance.catalog import all_groups
 
 

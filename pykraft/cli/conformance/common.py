@@ -12,16 +12,16 @@ from typing import Final
 
 import trio
 
-from pykraft.cli import argument_types
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import CANNOT_RUN, UsageError, in_trio, json_option
-from pykraft.cli.termination import ending_on_request
+from pykraft.cli.shared import argument_types
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import CANNOT_RUN, UsageError, in_trio, json_option
+from pykraft.cli.shared.termination import ending_on_request
 from pykraft.conformance.case import Group, Option
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.runner import Selection, T
 from pykraft.conformance.suite import Output
 from pykraft.conformance.terminal import Line
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 
 EXIT_CODES: Final = (
     "Exit code: 0 without a failure, 1 with one, 2 when the tests could not run or were interrupted, or all, or all of"

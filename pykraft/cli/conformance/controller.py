@@ -9,8 +9,6 @@ from functools import partial
 
 import trio
 
-from pykraft.cli.cluster_common import addresses
-from pykraft.cli.common import client_security, command_config_option
 from pykraft.cli.conformance.common import (
     EXIT_CODES,
     add_run_options,
@@ -20,6 +18,8 @@ from pykraft.cli.conformance.common import (
     seconds,
     selection,
 )
+from pykraft.cli.shared.cluster_common import addresses
+from pykraft.cli.shared.common import client_security, command_config_option
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.histories.cases import FAILOVER_CASE
 from pykraft.conformance.controller.target import (

@@ -7,12 +7,12 @@ import logging
 from threading import Event
 from typing import Final
 
-from pykraft.cli.common import UsageError, client_security, command_config_option, host_port
 from pykraft.cli.conformance.common import add_report_options, given, output, reporting, seconds
+from pykraft.cli.shared.common import UsageError, client_security, command_config_option, host_port
 from pykraft.conformance.endpoint.apis import GROUPS
 from pykraft.conformance.endpoint.discovery import Target, discover
 from pykraft.conformance.endpoint.suite import Plan, run_endpoint
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 
 TIMEOUT_S: Final = 15.0
 PATIENCE_S: Final = 2.0

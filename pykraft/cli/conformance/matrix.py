@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from pykraft.cli.common import DONE, UsageError, json_option
+from pykraft.cli.shared.common import DONE, UsageError, json_option
 from pykraft.conformance import reference
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.matrix import Matrix

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.common import (
+from pykraft.cli.shared.common import (
     CANNOT_RUN,
     CHECK_FAILED,
     DONE,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from pykraft.cli.common import add_subcommands
+from pykraft.cli.shared.common import add_subcommands
 
 SUBCOMMANDS: Final = {
     "show": ("journal.show:add_show", "print the requests, one line each, or as JSON"),

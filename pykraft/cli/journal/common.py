@@ -14,8 +14,8 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.common import say
-from pykraft.cli.pipes import while_read
+from pykraft.cli.shared.common import say
+from pykraft.cli.shared.pipes import while_read
 from pykraft.common import real_time
 from pykraft.common.spelling import nearest
 from pykraft.common.wording import some_lines

@@ -6,7 +6,6 @@ import argparse
 
 import msgspec
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option
 from pykraft.cli.journal.common import (
     filter_options,
     ignore_option,
@@ -16,6 +15,7 @@ from pykraft.cli.journal.common import (
     search_of,
     shortened,
 )
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, json_option
 from pykraft.journal.compare import Difference, compare, differences, summarize
 
 

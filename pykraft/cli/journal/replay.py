@@ -6,16 +6,6 @@ import argparse
 
 import msgspec
 
-from pykraft.cli.common import (
-    CHECK_FAILED,
-    DONE,
-    UsageError,
-    client_security,
-    command_config_option,
-    host_port,
-    in_trio,
-    json_option,
-)
 from pykraft.cli.journal.common import (
     filter_options,
     ignore_option,
@@ -25,9 +15,19 @@ from pykraft.cli.journal.common import (
     requests,
     search_of,
 )
+from pykraft.cli.shared.common import (
+    CHECK_FAILED,
+    DONE,
+    UsageError,
+    client_security,
+    command_config_option,
+    host_port,
+    in_trio,
+    json_option,
+)
 from pykraft.journal.replay import Replay
 from pykraft.journal.text import one_line, sender, utc
-from pykraft.log_tools.formatting import brokers_text
+from pykraft.toolkit.log.records.formatting import brokers_text
 
 
 def add_replay(parser: argparse.ArgumentParser) -> None:

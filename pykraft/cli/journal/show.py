@@ -7,10 +7,10 @@ import sys
 
 import msgspec
 
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.journal.common import filter_options, journal_argument, listed_requests, search_of
-from pykraft.cli.pipes import only_prints
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import DONE, json_option, table
+from pykraft.cli.shared.pipes import only_prints
 from pykraft.journal.stats import tally
 from pykraft.journal.text import as_json, line_parts
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import argparse
 from collections.abc import Callable
 
-from pykraft.cli.common import in_trio
 from pykraft.cli.journal.common import filter_options, journal_argument, listed_requests, opened, search_of
-from pykraft.cli.view import export_page, show_page, view_options
-from pykraft.journal.anonymise import anonymised
-from pykraft.ui.conversation_page import ConversationPage
-from pykraft.ui.page import Reading
+from pykraft.cli.shared.common import in_trio
+from pykraft.cli.shared.view import export_page, show_page, view_options
+from pykraft.toolkit.log.editing.anonymise_journal import anonymised
+from pykraft.toolkit.ui.conversation_page import ConversationPage
+from pykraft.toolkit.ui.page import Reading
 
 
 def add_view(parser: argparse.ArgumentParser) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from pykraft.cli.common import add_subcommands, group_commands
+from pykraft.cli.shared.common import add_subcommands, group_commands
 
 TASKS: Final = {
     "investigate an incident": {

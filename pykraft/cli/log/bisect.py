@@ -10,15 +10,15 @@ import sys
 import tempfile
 from pathlib import Path
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option, until_option
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.bisection import Images, bisect, candidates, good_point
-from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.lookup import offset_at
-from pykraft.log_tools.reader import time_text
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.toolkit.log.files.reader import time_text
+from pykraft.toolkit.log.records.image_json import image_to_json
+from pykraft.toolkit.log.timeline.bisection import Images, bisect, candidates, good_point
+from pykraft.toolkit.log.timeline.lookup import offset_at
 
 IMAGE_VARIABLE = "PYKRAFT_IMAGE"
 

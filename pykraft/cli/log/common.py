@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 
-from pykraft.cli.common import UsageError, command_config_option
 from pykraft.cli.log.points import points_in
+from pykraft.cli.shared.common import UsageError, command_config_option
 from pykraft.common.written_files import naming
-from pykraft.log_tools.archives import private_directory
-from pykraft.log_tools.origins import set_origin
-from pykraft.log_tools.reader import StoredLog
+from pykraft.toolkit.log.files.archives import private_directory
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.origins import set_origin
 
 LOG_HELP = (
     "a segment, a snapshot, a directory with one metadata log in or below it, an archive of these, or the text of"
@@ -57,7 +57,7 @@ def quorum_options(parser: argparse.ArgumentParser, *, required: bool = False) -
 
 
 def _addresses(text: str) -> list[str]:
-    from pykraft.cli.cluster_common import addresses  # It imports the network code.
+    from pykraft.cli.shared.cluster_common import addresses  # It imports the network code.
 
     return addresses(text)
 

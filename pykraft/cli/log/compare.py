@@ -8,14 +8,14 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, table
 from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quorum_options
-from pykraft.cli.wrapping import line_width
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, json_option, table
+from pykraft.cli.shared.wrapping import line_width
 from pykraft.common.progress import Bar
-from pykraft.log_tools.copies import Copy, compare, require_compared
-from pykraft.log_tools.formatting import BAD, WARN, clock
-from pykraft.log_tools.reader import StoredLog
+from pykraft.toolkit.log.checks.copies import Copy, compare, require_compared
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.records.formatting import BAD, WARN, clock
 
 _TONES: Final = {"most-advanced": "good", "behind": "", "unknown": WARN, "diverged": BAD}
 

@@ -7,20 +7,20 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, json_option, say
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, client_security, json_option, say
 from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import counted
-from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
-from pykraft.log_tools.diagnosis.quorum import no_leader
-from pykraft.log_tools.diagnosis.report import Diagnosis, diagnose
-from pykraft.log_tools.diagnosis.split import with_splits
-from pykraft.log_tools.formatting import BAD, WARN, clock
-from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData
+from pykraft.toolkit.log.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
+from pykraft.toolkit.log.diagnosis.quorum import no_leader
+from pykraft.toolkit.log.diagnosis.report import Diagnosis, diagnose
+from pykraft.toolkit.log.diagnosis.split import with_splits
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.records.formatting import BAD, WARN, clock
 
 TOPICS_SHOWN_MAX: Final = 10
 PARTITIONS_SHOWN_MAX: Final = 12
@@ -84,7 +84,7 @@ def _of_log(log: StoredLog, options: argparse.Namespace, described: PartitionDat
 def _of_quorum(options: argparse.Namespace) -> Diagnosis:
     import trio  # Imported here, since reading a path needs no network code.
 
-    from pykraft.client.controller_views import controller_views
+    from pykraft.toolkit.log.diagnosis.controller_views import controller_views
 
     if options.until is not None or len(options.bootstrap_controller) == 1:
         return _of_leader(options)
@@ -99,7 +99,7 @@ def _of_leader(options: argparse.Namespace) -> Diagnosis:
     from pykraft.cli.log.live import fetched
     from pykraft.client.live_log import LeaderlessQuorumError
     from pykraft.client.quorum import NodeRequestError
-    from pykraft.client.voter_watch import watch_voters
+    from pykraft.toolkit.log.diagnosis.voter_watch import watch_voters
 
     try:
         live, described, doubts = fetched(options), None, []

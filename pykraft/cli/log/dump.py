@@ -8,19 +8,19 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import LOG_HELP, log_path, paths, quorum_options
-from pykraft.cli.pipes import only_prints
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, json_option, say
+from pykraft.cli.shared.pipes import only_prints
 from pykraft.common.progress import Bar
 from pykraft.common.terminal import unguarded
-from pykraft.log.batch_walk import UnreadableError
-from pykraft.log_tools.dump import Dump
-from pykraft.log_tools.errors import NotALogError
-from pykraft.log_tools.json_dump import JsonDump
-from pykraft.log_tools.kafka_dump import KafkaDump
-from pykraft.log_tools.locate import WHAT_TO_NAME, checkpoint_of
-from pykraft.log_tools.lookup import files_at, is_log_file
-from pykraft.log_tools.record_text import DEFAULT_RELEASE, release_named
+from pykraft.core.log.batch_walk import UnreadableError
+from pykraft.toolkit.log.dumps.dump import Dump
+from pykraft.toolkit.log.dumps.json_dump import JsonDump
+from pykraft.toolkit.log.dumps.kafka_dump import KafkaDump
+from pykraft.toolkit.log.errors import NotALogError
+from pykraft.toolkit.log.files.locate import WHAT_TO_NAME, checkpoint_of
+from pykraft.toolkit.log.records.record_text import DEFAULT_RELEASE, release_named
+from pykraft.toolkit.log.timeline.lookup import files_at, is_log_file
 
 CHUNK_CHARACTERS: Final = 1 << 15
 """The size of each write to stdout. Larger chunks are slower, since each would need fresh memory pages."""

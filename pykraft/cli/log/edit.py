@@ -11,16 +11,16 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
+from pykraft.cli.shared.common import DONE, UsageError, json_option, say
 from pykraft.common.address import HostPort
 from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import some
 from pykraft.common.written_files import naming, write_whole
-from pykraft.log.files import open_private
-from pykraft.log_tools.anonymise import Names
-from pykraft.log_tools.edit import Edits, edit
+from pykraft.core.log.files import open_private
+from pykraft.toolkit.log.editing.anonymise import Names
+from pykraft.toolkit.log.editing.edit import Edits, edit
 from pykraft.transport import NODE_ID_MAX
 
 KEYS_SHOWN_MAX: Final = 100

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import argparse
 
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option
 from pykraft.cli.log.common import log_argument
-from pykraft.log_tools.explain import batch_bytes, explain
-from pykraft.log_tools.json_text import json_text
-from pykraft.log_tools.reader import StoredLog
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, json_option
+from pykraft.toolkit.log.dumps.explain import batch_bytes, explain
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.records.json_text import json_text
 
 
 def add_explain(parser: argparse.ArgumentParser) -> None:

@@ -6,10 +6,10 @@ import argparse
 import json
 from pathlib import Path
 
-from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
+from pykraft.cli.shared.common import DONE, json_option, table
 from pykraft.common.progress import Bar
-from pykraft.log_tools.export import export_parquet
+from pykraft.toolkit.log.dumps.export import export_parquet
 
 
 def add_export(parser: argparse.ArgumentParser) -> None:

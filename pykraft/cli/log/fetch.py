@@ -7,14 +7,14 @@ import json
 from collections import deque
 from pathlib import Path
 
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import quorum_options
 from pykraft.cli.log.live import fetched
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.common.progress import Bar
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.log.new_directory import new_log_directory
-from pykraft.log_tools.errors import DamagedLogError
-from pykraft.log_tools.reader import StoredLog
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.core.log.new_directory import new_log_directory
+from pykraft.toolkit.log.errors import DamagedLogError
+from pykraft.toolkit.log.files.reader import StoredLog
 
 
 def add_fetch(parser: argparse.ArgumentParser) -> None:

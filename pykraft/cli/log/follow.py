@@ -8,17 +8,17 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final
 
-from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.history import print_entry, selection_of, selection_options
 from pykraft.cli.log.points import points_in
-from pykraft.cli.pipes import only_prints, while_read
+from pykraft.cli.shared.common import DONE, UsageError, json_option, say
+from pykraft.cli.shared.pipes import only_prints, while_read
 from pykraft.common import real_time
 from pykraft.common.spelling import nearest
-from pykraft.log_tools.follow import Wait, follow
-from pykraft.log_tools.history import Selection
-from pykraft.log_tools.points import Window, end_of
-from pykraft.log_tools.reader import BatchLocation, StoredLog
+from pykraft.toolkit.log.files.reader import BatchLocation, StoredLog
+from pykraft.toolkit.log.timeline.follow import Wait, follow
+from pykraft.toolkit.log.timeline.history import Selection
+from pykraft.toolkit.log.timeline.points import Window, end_of
 
 LOOK_INTERVAL_S: Final = 0.1
 

@@ -8,16 +8,16 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
-from pykraft.cli.pipes import only_prints
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import DONE, json_option, say
+from pykraft.cli.shared.pipes import only_prints
 from pykraft.common.progress import Bar
-from pykraft.image.fast_forward import PartitionStep
-from pykraft.log_tools.changes import Change, changes_of, lines_of
-from pykraft.log_tools.formatting import clock
-from pykraft.log_tools.history import Selection, entries
+from pykraft.core.image.fast_forward import PartitionStep
+from pykraft.toolkit.log.records.formatting import clock
+from pykraft.toolkit.log.timeline.changes import Change, changes_of, lines_of
+from pykraft.toolkit.log.timeline.history import Selection, entries
 
 _ENCODER: Final = msgspec.json.Encoder()
 

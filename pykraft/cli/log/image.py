@@ -9,20 +9,20 @@ from typing import Any
 
 import msgspec
 
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
-from pykraft.cli.pipes import only_prints
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, json_option, say
+from pykraft.cli.shared.pipes import only_prints
 from pykraft.common.documents import read_json
 from pykraft.common.progress import Bar
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.difference import ABSENT, Difference
-from pykraft.log_tools.image_diff import image_differences
-from pykraft.log_tools.image_json import image_to_json
-from pykraft.log_tools.json_text import json_text
-from pykraft.log_tools.reader import StoredLog
-from pykraft.log_tools.secrets import has_hidden_secrets, json_without_secrets
-from pykraft.log_tools.until import image_at, warn_of_open_transaction, warn_of_partial_topic
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.image_diff import image_differences
+from pykraft.toolkit.log.records.difference import ABSENT, Difference
+from pykraft.toolkit.log.records.image_json import image_to_json
+from pykraft.toolkit.log.records.json_text import json_text
+from pykraft.toolkit.log.records.secrets import has_hidden_secrets, json_without_secrets
+from pykraft.toolkit.log.timeline.until import image_at, warn_of_open_transaction, warn_of_partial_topic
 
 
 def add_image(parser: argparse.ArgumentParser) -> None:

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import trio
 
-from pykraft.cli.common import client_security, say
+from pykraft.cli.shared.common import client_security, say
 from pykraft.client.live_log import LiveLog
 from pykraft.client.log_copy import LogCopy
 from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
-from pykraft.log_tools.archives import private_directory
-from pykraft.log_tools.completeness import note_fetched_start
-from pykraft.log_tools.reader import StoredLog
+from pykraft.toolkit.log.files.archives import private_directory
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.timeline.completeness import note_fetched_start
 
 
 def fetched(options: argparse.Namespace, directory: Path | None = None, *, has_history: bool = True) -> LiveLog:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 import re
 
-from pykraft.log_tools.points import BEFORE_END, Window
-from pykraft.log_tools.reader import StoredLog
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.timeline.points import BEFORE_END, Window
 
 
 def points_in(parser: argparse.ArgumentParser) -> None:

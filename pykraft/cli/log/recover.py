@@ -8,19 +8,19 @@ from pathlib import Path
 
 import msgspec
 
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import DONE, UsageError, host_port, json_option
 from pykraft.cli.log.common import log_path, opened, skip_unknown_option
 from pykraft.cli.log.compare import print_copies
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import DONE, UsageError, host_port, json_option
 from pykraft.common.progress import Bar
 from pykraft.common.written_files import naming
 from pykraft.errors import PykraftError
-from pykraft.log_tools.origins import shown_text
-from pykraft.log_tools.recovery import instructions
-from pykraft.log_tools.recovery.errors import RecoveryError
-from pykraft.log_tools.recovery.inputs import Inputs
-from pykraft.log_tools.recovery.new_log import ConflictError, Identity, Recovery, recover
 from pykraft.protocol.uuids import uuid_from_text
+from pykraft.toolkit.log.origins import shown_text
+from pykraft.toolkit.log.recovery import instructions
+from pykraft.toolkit.log.recovery.errors import RecoveryError
+from pykraft.toolkit.log.recovery.inputs import Inputs
+from pykraft.toolkit.log.recovery.new_log import ConflictError, Identity, Recovery, recover
 from pykraft.transport import NODE_ID_MAX
 
 

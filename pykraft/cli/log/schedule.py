@@ -8,15 +8,15 @@ import sys
 import tomllib
 
 from pykraft.chaos.recorded import GAP_S, recorded_schedule
-from pykraft.cli.argument_types import seconds
-from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_options
+from pykraft.cli.shared.argument_types import seconds
+from pykraft.cli.shared.common import DONE, UsageError, json_option, say
 from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
-from pykraft.log_tools import lookup
-from pykraft.testing.from_log.shape import Shape
-from pykraft.testing.from_log.source import recorded_image
+from pykraft.testing.clusters.from_log.shape import Shape
+from pykraft.testing.clusters.from_log.source import recorded_image
+from pykraft.toolkit.log.timeline import lookup
 
 
 def add_schedule(parser: argparse.ArgumentParser) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from pykraft.cli.common import DONE, UsageError, host_port, in_trio, set_up_logging
 from pykraft.cli.log.common import log_argument, skip_unknown_option, until_option
 from pykraft.cli.log.edit import mapping_options
+from pykraft.cli.shared.common import DONE, UsageError, host_port, in_trio, set_up_logging
 
 
 def add_serve(parser: argparse.ArgumentParser) -> None:

@@ -15,21 +15,21 @@ from typing import Final
 from pykraft.cli.controller import read_token
 from pykraft.cli.log.common import opened
 from pykraft.cli.log.edit import mappings
-from pykraft.cli.signals import until_signal
+from pykraft.cli.shared.signals import until_signal
 from pykraft.common.address import HostPort
 from pykraft.faults.plan import check_plan
 from pykraft.journal.file import JournalFile
 from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
-from pykraft.log_tools import lookup
-from pykraft.log_tools.edit import Edits, edit
-from pykraft.log_tools.points import end_of
-from pykraft.log_tools.reader import StoredLog
 from pykraft.server.events import Emit, EventWriter
 from pykraft.server.node import Node
-from pykraft.server.replay.server import ReplaySettings
 from pykraft.testing.http.replay import REPLAY
 from pykraft.testing.http.serve import ControlSettings, serve_handle
-from pykraft.testing.replay_handle import Replay, excluded_broker
+from pykraft.testing.replays.replay_handle import Replay, excluded_broker
+from pykraft.toolkit.log.editing.edit import Edits, edit
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.timeline import lookup
+from pykraft.toolkit.log.timeline.points import end_of
+from pykraft.toolkit.replay.server import ReplaySettings
 
 NO_CLUSTER_ID: Final = (
     "Found no meta.properties with a cluster id for %s, so the replay has a new id, which its first event gives. For"
@@ -82,7 +82,7 @@ async def serve(options: argparse.Namespace) -> None:
             if options.ui is None:
                 nursery.start_soon(run, emit)
             else:
-                from pykraft.ui.page_process import run_with_pages
+                from pykraft.toolkit.ui.page_process import run_with_pages
 
                 nursery.start_soon(run_with_pages, "replay", options.ui, journal, run, emit)
 

@@ -8,13 +8,13 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.log.points import window_of, window_options
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import DONE, json_option, table
 from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
-from pykraft.log_tools.stats import Share, stats
+from pykraft.toolkit.log.timeline.stats import Share, stats
 
 TOPICS_SHOWN_MAX: Final = 20
 

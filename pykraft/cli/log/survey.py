@@ -7,12 +7,12 @@ from pathlib import Path
 
 import msgspec
 
-from pykraft.cli.colour import Painter
-from pykraft.cli.common import DONE, json_option, say
+from pykraft.cli.shared.colour import Painter
+from pykraft.cli.shared.common import DONE, json_option, say
 from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
 from pykraft.common.written_files import naming
-from pykraft.log_tools.recovery.survey_file import write_survey
+from pykraft.toolkit.log.recovery.survey_file import write_survey
 
 
 def add_survey(parser: argparse.ArgumentParser) -> None:

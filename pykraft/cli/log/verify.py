@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import argparse
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
-from pykraft.log_tools.completeness import note_early_records
-from pykraft.log_tools.json_text import json_text
-from pykraft.log_tools.text.source import require_binary
-from pykraft.log_tools.verify import Verifier
+from pykraft.toolkit.log.checks.verify import Verifier
+from pykraft.toolkit.log.files.text.source import require_binary
+from pykraft.toolkit.log.records.json_text import json_text
+from pykraft.toolkit.log.timeline.completeness import note_early_records
 
 
 def add_verify(parser: argparse.ArgumentParser) -> None:

@@ -11,14 +11,14 @@ import trio
 
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.live import fetched
-from pykraft.cli.view import export_page, show_page, view_options
+from pykraft.cli.shared.view import export_page, show_page, view_options
 from pykraft.client.live_log import LiveLog
 from pykraft.common.progress import Bar
-from pykraft.log_tools.completeness import note_early_records
-from pykraft.log_tools.edit import Edits, edit
-from pykraft.log_tools.reader import StoredLog
-from pykraft.ui.cluster_page import ClusterPage
-from pykraft.ui.page import Reading
+from pykraft.toolkit.log.editing.edit import Edits, edit
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.timeline.completeness import note_early_records
+from pykraft.toolkit.ui.cluster_page import ClusterPage
+from pykraft.toolkit.ui.page import Reading
 
 
 def add_view(parser: argparse.ArgumentParser) -> None:

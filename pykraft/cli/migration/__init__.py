@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from pykraft.cli.common import add_subcommands
+from pykraft.cli.shared.common import add_subcommands
 
 SUBCOMMANDS: Final = {
     "preflight": ("migration.preflight:add_preflight", "check whether a migration can begin"),

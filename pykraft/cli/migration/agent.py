@@ -7,10 +7,10 @@ import json
 import signal
 from pathlib import Path
 
-from pykraft.cli.common import CANNOT_RUN, DONE, UsageError, in_trio, json_option
 from pykraft.cli.migration.terminal import interruptible, say_with_time
-from pykraft.migration_tools.orchestrator.agents import AgentsCluster, run_agent
-from pykraft.migration_tools.orchestrator.plan import read_plan
+from pykraft.cli.shared.common import CANNOT_RUN, DONE, UsageError, in_trio, json_option
+from pykraft.toolkit.migration.orchestrator.agents import AgentsCluster, run_agent
+from pykraft.toolkit.migration.orchestrator.plans.plan import read_plan
 
 
 def add_agent(parser: argparse.ArgumentParser) -> None:

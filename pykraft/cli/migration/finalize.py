@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 
-from pykraft.cli.cluster_common import (
+from pykraft.cli.shared.cluster_common import (
     accept_option,
     check_security_files,
     image_options,
@@ -13,9 +13,9 @@ from pykraft.cli.cluster_common import (
     zookeeper,
     zookeeper_option,
 )
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, in_trio, json_option
-from pykraft.image.model import ZkMigrationState
-from pykraft.migration_tools.finalize import (
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, client_security, in_trio, json_option
+from pykraft.core.image.model import ZkMigrationState
+from pykraft.toolkit.migration.finalize import (
     NOT_COMPARED_ID,
     Comparison,
     compare_directory,
@@ -23,9 +23,9 @@ from pykraft.migration_tools.finalize import (
     delete_controller_znode,
     finalize,
 )
-from pykraft.migration_tools.findings import Acceptances
-from pykraft.migration_tools.leaders_log import LeadersLog
-from pykraft.migration_tools.zk_survey import zookeeper_facts
+from pykraft.toolkit.migration.findings import Acceptances
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
+from pykraft.toolkit.migration.progress.zk_survey import zookeeper_facts
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.znodes import ZnodeError
 

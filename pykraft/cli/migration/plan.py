@@ -8,15 +8,20 @@ import re
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pykraft.cli.cluster_common import zookeeper, zookeeper_option
-from pykraft.cli.common import DONE, in_trio, json_option
+from pykraft.cli.shared.cluster_common import zookeeper, zookeeper_option
+from pykraft.cli.shared.common import DONE, in_trio, json_option
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.properties import Properties
-from pykraft.migration_tools.orchestrator.controller_files import LOG_DIRECTORY, Quorum
-from pykraft.migration_tools.orchestrator.format_command import LAST_RELEASE
-from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, existing_copies, write_plan
-from pykraft.migration_tools.preflight import SurveyedCluster
-from pykraft.migration_tools.zk_survey import dynamic_configs, granted_sessions, read_cluster_id, registered_brokers
+from pykraft.toolkit.migration.orchestrator.plans.controller_files import LOG_DIRECTORY, Quorum
+from pykraft.toolkit.migration.orchestrator.plans.format_command import LAST_RELEASE
+from pykraft.toolkit.migration.orchestrator.plans.new_plan import PlanRequest, existing_copies, write_plan
+from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
+from pykraft.toolkit.migration.progress.zk_survey import (
+    dynamic_configs,
+    granted_sessions,
+    read_cluster_id,
+    registered_brokers,
+)
 from pykraft.transport import NODE_ID_MAX
 
 CONTROLLER_PORT: Final = 9093

@@ -10,17 +10,17 @@ from pathlib import Path
 
 import msgspec
 
-from pykraft.cli.cluster_common import accept_option, zookeeper, zookeeper_option, zookeeper_security
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option, say
+from pykraft.cli.shared.cluster_common import accept_option, zookeeper, zookeeper_option, zookeeper_security
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option, say
 from pykraft.common.wording import counted, listed
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
-from pykraft.migration_tools.controller_certificates import stored_certificates
-from pykraft.migration_tools.findings import Acceptances, Finding, Severity
-from pykraft.migration_tools.preflight import SurveyedCluster, check_zookeeper
-from pykraft.migration_tools.preflight_properties import check_absent_controller, check_properties
-from pykraft.migration_tools.read_progress import ReportingPort
-from pykraft.migration_tools.zk_survey import granted_sessions, survey
+from pykraft.toolkit.migration.findings import Acceptances, Finding, Severity
+from pykraft.toolkit.migration.preflight.properties import check_absent_controller, check_properties
+from pykraft.toolkit.migration.preflight.tree import SurveyedCluster, check_zookeeper
+from pykraft.toolkit.migration.progress.read_progress import ReportingPort
+from pykraft.toolkit.migration.progress.zk_survey import granted_sessions, survey
+from pykraft.toolkit.migration.settings.controller_certificates import stored_certificates
 
 
 def add_preflight(parser: argparse.ArgumentParser) -> None:

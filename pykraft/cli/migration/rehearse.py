@@ -10,17 +10,17 @@ from typing import Final
 import msgspec
 import trio
 
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, say, table
 from pykraft.cli.migration.run import add_run_options, result_json
 from pykraft.cli.migration.terminal import say_with_time
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, say, table
 from pykraft.common.documents import read_json
 from pykraft.faults.plan import check_plan
-from pykraft.migration_tools.orchestrator.plan import read_plan
-from pykraft.migration_tools.orchestrator.runner import Outcome
-from pykraft.migration_tools.orchestrator.steps import FINALIZED
-from pykraft.migration_tools.preflight import Survey
 from pykraft.rehearsal.rehearse import NOT_COMPARED, real_lab, rehearse, simulated_lab
 from pykraft.rehearsal.source import ZNODE_ACLS_NOT_CHECKED, load_source, read_zookeeper
+from pykraft.toolkit.migration.orchestrator.decisions.steps import FINALIZED
+from pykraft.toolkit.migration.orchestrator.plans.plan import read_plan
+from pykraft.toolkit.migration.orchestrator.runner import Outcome
+from pykraft.toolkit.migration.preflight.tree import Survey
 from pykraft.zookeeper.dump import tree_from_json
 
 TIMEOUT_S: Final = 120.0

@@ -12,16 +12,17 @@ from typing import Final
 
 import trio
 
-from pykraft.cli.argument_types import seconds
-from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, in_trio, json_option, say
 from pykraft.cli.migration.terminal import interruptible, say_with_time
+from pykraft.cli.shared.argument_types import seconds
+from pykraft.cli.shared.common import CANNOT_RUN, CHECK_FAILED, DONE, in_trio, json_option, say
 from pykraft.errors import is_expected, root_causes
-from pykraft.migration_tools.orchestrator.afterwards import left_to_do
-from pykraft.migration_tools.orchestrator.agents import AgentsCluster
-from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.migrate import load_cluster, load_files, migrate
-from pykraft.migration_tools.orchestrator.plan import Plan
-from pykraft.migration_tools.orchestrator.runner import (
+from pykraft.toolkit.migration.orchestrator.agents import AgentsCluster
+from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
+from pykraft.toolkit.migration.orchestrator.decisions.afterwards import left_to_do
+from pykraft.toolkit.migration.orchestrator.decisions.steps import GOALS, LAST_REVERSIBLE, ROLLBACK_GOAL, STAGES
+from pykraft.toolkit.migration.orchestrator.migrate import load_cluster, load_files, migrate
+from pykraft.toolkit.migration.orchestrator.plans.plan import Plan
+from pykraft.toolkit.migration.orchestrator.runner import (
     TIMEOUT_S,
     ApprovalRequest,
     ApprovalScope,
@@ -30,7 +31,6 @@ from pykraft.migration_tools.orchestrator.runner import (
     RunResult,
     dry_run,
 )
-from pykraft.migration_tools.orchestrator.steps import GOALS, LAST_REVERSIBLE, ROLLBACK_GOAL, STAGES
 
 FINALIZE_CONFIRMATION: Final = "finalize"
 ROLLED_BACK: Final = "rolled back: a ZooKeeper-mode broker is the controller again"

@@ -10,8 +10,8 @@ from typing import Final
 
 import msgspec
 
-from pykraft.cli.argument_types import seconds
-from pykraft.cli.cluster_common import (
+from pykraft.cli.shared.argument_types import seconds
+from pykraft.cli.shared.cluster_common import (
     accept_option,
     check_security_files,
     image_options,
@@ -19,14 +19,22 @@ from pykraft.cli.cluster_common import (
     zookeeper,
     zookeeper_option,
 )
-from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, client_security, in_trio, json_option, say
-from pykraft.migration_tools.findings import Acceptances, Severity, shortened
-from pykraft.migration_tools.leaders_log import LeadersLog
-from pykraft.migration_tools.status import STANDSTILL_S, StageName, StatusFacts, broker_ids, metrics, stages, verdict
-from pykraft.migration_tools.status_facts import WRITE_IN_FLIGHT_S
-from pykraft.migration_tools.status_reader import status_reader
-from pykraft.migration_tools.tasks import background_tasks, keep_open
-from pykraft.migration_tools.waiting import ReadFacts, wait_for_stage
+from pykraft.cli.shared.common import CANNOT_RUN, CHECK_FAILED, DONE, client_security, in_trio, json_option, say
+from pykraft.toolkit.migration.findings import Acceptances, Severity, shortened
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
+from pykraft.toolkit.migration.progress.status import (
+    STANDSTILL_S,
+    StageName,
+    StatusFacts,
+    broker_ids,
+    metrics,
+    stages,
+    verdict,
+)
+from pykraft.toolkit.migration.progress.status_facts import WRITE_IN_FLIGHT_S
+from pykraft.toolkit.migration.progress.waiting import ReadFacts, wait_for_stage
+from pykraft.toolkit.migration.status_reader import status_reader
+from pykraft.toolkit.migration.tasks import background_tasks, keep_open
 from pykraft.zookeeper.port import ZooKeeperPort
 
 WAIT_TIMEOUT_S: Final = 600.0

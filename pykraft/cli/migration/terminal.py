@@ -9,11 +9,11 @@ from contextlib import asynccontextmanager, suppress
 
 import trio
 
-from pykraft.cli.common import say
-from pykraft.cli.termination import ending_signals
+from pykraft.cli.shared.common import say
+from pykraft.cli.shared.termination import ending_signals
 from pykraft.common import real_time
-from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
-from pykraft.migration_tools.tasks import background_tasks
+from pykraft.toolkit.migration.orchestrator.actions.managed_node import ManagedNode
+from pykraft.toolkit.migration.tasks import background_tasks
 
 
 def say_with_time(text: str) -> None:

@@ -13,13 +13,13 @@ from pykraft.broker.clients import ClientService
 from pykraft.common.address import HostPort
 from pykraft.common.polling import async_poll
 from pykraft.conformance.wire import CLIENT_ID
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
+from pykraft.core.log.checkpoint import list_checkpoints
 from pykraft.faults.requests import RequestFaults
 from pykraft.faults.rule import Rules
 from pykraft.gate import Gate
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
-from pykraft.log.checkpoint import list_checkpoints
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.alter_client_quotas_request import (
@@ -31,8 +31,8 @@ from pykraft.protocol.messages.alter_client_quotas_request import (
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid
-from pykraft.server.proxy.relay import Route, run_proxy
-from pykraft.testing.async_handle import AsyncController
+from pykraft.testing.controllers.async_handle import AsyncController
+from pykraft.toolkit.proxy.relay import Route, run_proxy
 from pykraft.transport import connect
 
 TIMEOUT_MS: Final = 10_000

@@ -13,7 +13,7 @@ from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.replicas import catch_up, out_of_sync
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import Group, Level, defect, on, own_check, require
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.journal.request import Request
 from pykraft.lab.ports import free_port
 from pykraft.protocol.api import ApiKey, api_name

@@ -16,7 +16,7 @@ from pykraft.conformance.broker.replicas import freeze_isrs
 from pykraft.conformance.broker.target import RETRIES, Broker, BrokerStage
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, SkippedError, defect, expect, labelled, on, require, setting_up
-from pykraft.log.meta_properties import read_meta_properties
+from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.protocol.messages.describe_log_dirs_request import DescribeLogDirsRequestData
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 

@@ -19,7 +19,7 @@ from pykraft.conformance.broker.target import NODE_ID, Broker
 from pykraft.conformance.broker.topic import ALL, FETCH_BYTES, FETCH_VERSIONS, PRODUCE_VERSIONS, Layout, Topic, produced
 from pykraft.conformance.case import FailedError, expect, one_of, require
 from pykraft.conformance.wire import WireConnection, framed
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode

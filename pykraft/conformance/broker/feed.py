@@ -10,8 +10,8 @@ from pykraft.conformance.broker.records import batch_like
 from pykraft.conformance.broker.target import IDLE_INTERVAL_MS, Broker
 from pykraft.conformance.broker.topic import FETCH_BYTES, Topic
 from pykraft.conformance.case import require
+from pykraft.core.log.batch import Batch, BatchHeader, decode_batch, iter_headers
 from pykraft.journal.request import Request
-from pykraft.log.batch import Batch, BatchHeader, decode_batch, iter_headers
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import PartitionData as FetchedPartition

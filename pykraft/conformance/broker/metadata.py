@@ -15,7 +15,7 @@ from pykraft.conformance.broker.records import instead_of
 from pykraft.conformance.broker.target import NODE_ID, Broker
 from pykraft.conformance.broker.topic import ALL, Topic, by_topic, delete_topics, elect, served, split
 from pykraft.conformance.case import Group, Level, defect, expect, if_possible, on, require
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState

@@ -13,8 +13,8 @@ from pykraft.conformance.broker.redirects import OTHER_LEADER, expect_redirects,
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, expect, on, one_of, recommended, require, setting_up
+from pykraft.core.log.batch import encode_batch, iter_headers, read_header
 from pykraft.journal.request import Request
-from pykraft.log.batch import encode_batch, iter_headers, read_header
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import LeaderIdAndEpoch
 from pykraft.protocol.messages.fetch_response import PartitionData as FetchedPartition

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from pykraft.core.log.batch import BatchHeader, encode_batch, iter_batches
 from pykraft.journal.request import Request
-from pykraft.log.batch import BatchHeader, encode_batch, iter_batches
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
 

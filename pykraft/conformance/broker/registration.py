@@ -13,7 +13,7 @@ from pykraft.conformance.broker.needed_settings import SHORT_REGISTRATION_TIMEOU
 from pykraft.conformance.broker.redirects import registration_at_next_leader
 from pykraft.conformance.broker.target import RESPONSE_TIMEOUT_S, RETRIES, Broker
 from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.core.image.metadata_version import FEATURE_NAME
 from pykraft.journal.request import Request
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData

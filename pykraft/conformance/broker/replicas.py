@@ -18,7 +18,7 @@ from pykraft.conformance.broker.target import RETRIES, Broker, BrokerStage
 from pykraft.conformance.broker.topic import ALL, PRODUCE_VERSIONS, Topic, elect, produced, served, split
 from pykraft.conformance.case import FailedError, Group, Level, expect, if_possible, on, require, setting_up
 from pykraft.conformance.wire import WireConnection
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_request import PartitionData
@@ -26,7 +26,7 @@ from pykraft.protocol.messages.alter_partition_response import AlterPartitionRes
 from pykraft.protocol.messages.alter_partition_response import PartitionData as AlteredPartition
 from pykraft.protocol.messages.alter_partition_response import TopicData as AlteredTopic
 from pykraft.protocol.messages.produce_response import PartitionProduceResponse
-from pykraft.testing.async_handle import AsyncRule
+from pykraft.testing.controllers.async_handle import AsyncRule
 
 GROUP: Final = Group[Broker]("B-ISR", "ISR changes (AlterPartition)")
 

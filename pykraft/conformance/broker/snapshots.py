@@ -13,9 +13,9 @@ from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic, by_topic
 from pykraft.conformance.case import Group, Level, expect, on, own_check, require
+from pykraft.core.log.checkpoint import list_checkpoints
+from pykraft.core.log.epochs import OffsetAndEpoch
 from pykraft.journal.request import Request
-from pykraft.log.checkpoint import list_checkpoints
-from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY

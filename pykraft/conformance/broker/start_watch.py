@@ -14,13 +14,13 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from pykraft.conformance.broker.start_steps import WORDING, Step
-from pykraft.controller.registration import SECURITY_PROTOCOLS
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.core.controller.registration import SECURITY_PROTOCOLS
+from pykraft.core.image.metadata_version import FEATURE_NAME
+from pykraft.core.raft.responses import fetches_metadata_partition
 from pykraft.journal.request import Request, outcome
 from pykraft.journal.text import as_json
 from pykraft.protocol.errors import ProtocolError
-from pykraft.raft.responses import fetches_metadata_partition
-from pykraft.ui.elements import shortened
+from pykraft.toolkit.ui.elements import shortened
 
 REPEATS_MIN: Final = 3
 PATIENCE: Final = 3

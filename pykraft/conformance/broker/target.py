@@ -30,14 +30,14 @@ from pykraft.conformance.broker.traffic import BrokerTraffic
 from pykraft.conformance.case import Case, FailedError, MissingApiError, SkippedError, omit, require, setting_up
 from pykraft.conformance.needs import unmet
 from pykraft.conformance.waits import waiting_for
-from pykraft.controller.releases import RELEASES, Release
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.controller.releases import RELEASES, Release
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import Uuid
-from pykraft.testing.async_handle import AsyncController, AsyncRule, async_controller
-from pykraft.testing.zookeeper_access import ZooKeeper
+from pykraft.testing.controllers.async_handle import AsyncController, AsyncRule, async_controller
+from pykraft.testing.controllers.zookeeper_access import ZooKeeper
 
 KAFKA_CLIENT: Final = "apache-kafka-java"
 """The ClientSoftwareName of every Apache Kafka release."""

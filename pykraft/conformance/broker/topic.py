@@ -14,9 +14,9 @@ from pykraft.common import real_time
 from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID, TIMEOUT_MS
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import expect, if_possible, one_of, only, require, setting_up
-from pykraft.image.model import PartitionRegistration
+from pykraft.core.image.model import PartitionRegistration
+from pykraft.core.log.batch import HEADER_SIZE, MAGIC, encode_batch, first_bad_batch, read_header, whole_batches
 from pykraft.journal.request import Request
-from pykraft.log.batch import HEADER_SIZE, MAGIC, encode_batch, first_bad_batch, read_header, whole_batches
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequestData,

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from pykraft.conformance.broker.client import BrokerClient
 from pykraft.conformance.case import if_possible
-from pykraft.image.model import ResourceType
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
 
 

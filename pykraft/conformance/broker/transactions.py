@@ -14,7 +14,7 @@ from pykraft.conformance.broker.records import batch_like
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import FailedError, Group, Level
-from pykraft.log.batch import iter_batches
+from pykraft.core.log.batch import iter_batches
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.fetch_request import FetchPartition

@@ -34,7 +34,7 @@ from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import unregistered_senders
 from pykraft.conformance.controller.target import Controller, assigned_topic
 from pykraft.conformance.controller.topics import create, delete_topics
-from pykraft.image.model import LeaderRecoveryState, ZkMigrationState
+from pykraft.core.image.model import LeaderRecoveryState, ZkMigrationState
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_request import BrokerState

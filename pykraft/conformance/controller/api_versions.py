@@ -24,7 +24,7 @@ from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.needs import Need, unmet
 from pykraft.conformance.rows import Comparison
 from pykraft.conformance.wire import NO_TAGS, WireConnection, framed, raw_request
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode, UnsupportedVersionError
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData

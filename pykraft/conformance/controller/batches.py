@@ -6,8 +6,8 @@ import struct
 from collections.abc import Iterator
 
 from pykraft.broker.storage.compression import Compression, decompress
-from pykraft.controller.errors import ApiError
-from pykraft.log.batch import (
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log.batch import (
     COMPRESSION_MASK,
     HEADER_SIZE,
     MAGIC,
@@ -17,8 +17,8 @@ from pykraft.log.batch import (
     read_header,
     whole_batches,
 )
-from pykraft.log.errors import CorruptBatchError
-from pykraft.log.irregular import Note, decode_irregular
+from pykraft.core.log.errors import CorruptBatchError
+from pykraft.core.log.irregular import Note, decode_irregular
 
 
 def read_batches(data: bytes, note: Note = lambda *_: None) -> Iterator[Batch]:

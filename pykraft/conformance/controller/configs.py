@@ -31,8 +31,8 @@ from pykraft.conformance.controller.quorum_requests import describe
 from pykraft.conformance.controller.rejections import changing_nothing
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import Controller
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_configs_request as legacy

@@ -22,7 +22,7 @@ from pykraft.conformance.controller.rejections import error_codes
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import expect_fencing_in_log, unregistered_senders
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import DIRECTORY_LOST, DIRECTORY_UNASSIGNED
+from pykraft.core.image.model import DIRECTORY_LOST, DIRECTORY_UNASSIGNED
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.assign_replicas_to_dirs_request import (
     AssignReplicasToDirsRequestData,

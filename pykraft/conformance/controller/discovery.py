@@ -12,11 +12,11 @@ from pykraft.client.quorum import NodeRequestError, QuorumFacts, RejectedError, 
 from pykraft.conformance.case import FailedError, expect
 from pykraft.conformance.controller.metadata_log import LOG, metadata_partition
 from pykraft.conformance.wire import Traffic, WireConnection, connected
+from pykraft.core.raft.requests import describe_quorum
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
-from pykraft.raft.requests import describe_quorum
 from pykraft.security.client import ClientSecurity
 
 CONTROLLER_APIS: Final = (ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT, ApiKey.VOTE)

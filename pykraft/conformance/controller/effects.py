@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from pykraft.conformance.controller.metadata_log import MetadataLog
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData

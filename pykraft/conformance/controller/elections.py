@@ -32,7 +32,7 @@ from pykraft.conformance.controller.rejections import changing_nothing
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import unregister
 from pykraft.conformance.controller.target import UNCLEAN_KEY, Controller
-from pykraft.image.model import NO_LEADER, LeaderRecoveryState
+from pykraft.core.image.model import NO_LEADER, LeaderRecoveryState
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.list_partition_reassignments_request import (

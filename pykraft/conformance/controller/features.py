@@ -7,8 +7,8 @@ from typing import Any, Final
 from pykraft.conformance.case import Group, Level, expect, expect_all, expect_errors, on, require
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import Controller
-from pykraft.controller.features import RESULTS_UNTIL_VERSION, UpgradeType
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.core.controller.features import RESULTS_UNTIL_VERSION, UpgradeType
+from pykraft.core.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 

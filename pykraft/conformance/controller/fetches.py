@@ -46,8 +46,8 @@ from pykraft.conformance.controller.quorum_requests import (
 from pykraft.conformance.controller.rejections import other_cluster_ids
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import BROKER_IDS, Controller, Send
-from pykraft.log.batch import Batch, BatchHeader
-from pykraft.log.errors import CorruptBatchError
+from pykraft.core.log.batch import Batch, BatchHeader
+from pykraft.core.log.errors import CorruptBatchError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic

@@ -35,11 +35,11 @@ from pykraft.conformance.controller.target import Controller, assigned_topic
 from pykraft.conformance.controller.topics import CONFIGS, config_entries, create, topic
 from pykraft.conformance.controller.workload import write_all_kinds
 from pykraft.conformance.rows import Comparison
-from pykraft.image.errors import ReplayError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.image.model import NO_LEADER, ResourceType
-from pykraft.log.batch import (
+from pykraft.core.image.errors import ReplayError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.image.model import NO_LEADER, ResourceType
+from pykraft.core.log.batch import (
     CRC_START,
     HEADER_SIZE,
     ControlRecordType,
@@ -48,7 +48,7 @@ from pykraft.log.batch import (
     read_header,
     whole_batches,
 )
-from pykraft.log.irregular import Irregularity
+from pykraft.core.log.irregular import Irregularity
 from pykraft.protocol.api import ApiKey, record_versions, releases
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message

@@ -19,12 +19,12 @@ from pykraft.client.metadata_log import (
 from pykraft.conformance.case import FailedError, SkippedError, expect, only, require
 from pykraft.conformance.controller.batches import read_batches
 from pykraft.conformance.needs import Need
-from pykraft.image.errors import ReplayError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.log.batch import Batch, BatchHeader
-from pykraft.log.errors import CorruptBatchError
-from pykraft.log.irregular import Irregularity
+from pykraft.core.image.errors import ReplayError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.log.batch import Batch, BatchHeader
+from pykraft.core.log.errors import CorruptBatchError
+from pykraft.core.log.irregular import Irregularity
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message

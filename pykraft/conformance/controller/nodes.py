@@ -29,9 +29,9 @@ from pykraft.conformance.controller.situations import (
     unregister,
 )
 from pykraft.conformance.controller.target import Controller
-from pykraft.controller.describe_cluster import EndpointType
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.image.model import NO_LEADER
+from pykraft.core.controller.describe_cluster import EndpointType
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.image.model import NO_LEADER
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.controller_registration_request import (

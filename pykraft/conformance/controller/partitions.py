@@ -13,7 +13,7 @@ from pykraft.conformance.controller.metadata_log import LOG
 from pykraft.conformance.controller.rejections import changing_nothing
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.rows import matches
-from pykraft.image.model import PartitionRegistration
+from pykraft.core.image.model import PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import AnyStruct, Message

@@ -30,7 +30,7 @@ from pykraft.conformance.controller.quorum_requests import (
 from pykraft.conformance.controller.rejections import other_cluster_ids
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
-from pykraft.image.metadata_version import KRAFT_VERSION
+from pykraft.core.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

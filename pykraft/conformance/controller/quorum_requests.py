@@ -11,7 +11,7 @@ from pykraft.common.address import AddressError, HostPort
 from pykraft.conformance.case import FailedError, expect, only, require
 from pykraft.conformance.controller.metadata_log import metadata_partition
 from pykraft.conformance.controller.target import Controller, Send
-from pykraft.log.batch import HEADER_SIZE, BatchHeader, read_header
+from pykraft.core.log.batch import HEADER_SIZE, BatchHeader, read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

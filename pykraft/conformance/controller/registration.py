@@ -27,8 +27,8 @@ from pykraft.conformance.controller.rejections import error_codes, other_cluster
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import unfenced_brokers, unregister
 from pykraft.conformance.controller.target import LOG_DIRS_SINCE_VERSION, Controller
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener

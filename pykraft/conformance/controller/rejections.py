@@ -8,7 +8,7 @@ from typing import Any
 
 from pykraft.conformance.case import SkippedError, expect_equal, expect_rejection
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.message import Message
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 

@@ -13,8 +13,8 @@ from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.configs import SCRAM_SHA_256, quota_changes
 from pykraft.conformance.controller.quorum_requests import begin_epoch, describe_request, end_epoch, vote
 from pykraft.conformance.controller.target import BROKER_IDS, Controller, deletion_by_name
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.api import ApiKey, api_name, request_class
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import Message

@@ -31,7 +31,7 @@ from pykraft.conformance.controller.partitions import expect_partition
 from pykraft.conformance.controller.quorum_requests import fetch_at_end
 from pykraft.conformance.controller.situations import States, expect_leaderless, states_with
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import ResourceType
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData

@@ -26,7 +26,7 @@ from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import States, fenced_brokers, share_partitions, states_with
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.controller.topics import add_partitions, create, topic
-from pykraft.image.model import NO_LEADER
+from pykraft.core.image.model import NO_LEADER
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.controlled_shutdown_request import ControlledShutdownRequestData

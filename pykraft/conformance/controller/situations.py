@@ -16,7 +16,7 @@ from pykraft.conformance.controller.partitions import (
     partition_with_twins,
 )
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import NO_LEADER, PartitionRegistration
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 

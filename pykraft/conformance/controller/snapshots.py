@@ -33,9 +33,9 @@ from pykraft.conformance.controller.rejections import other_cluster_ids
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import RETRY_S, Controller
 from pykraft.conformance.controller.workload import write_all_kinds
-from pykraft.image.errors import ReplayError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import BrokerRegistration, ControllerRegistration, PartitionRegistration
+from pykraft.core.image.errors import ReplayError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import BrokerRegistration, ControllerRegistration, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import SnapshotId

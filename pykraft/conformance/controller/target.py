@@ -37,11 +37,11 @@ from pykraft.conformance.controller.silence import Silence
 from pykraft.conformance.needs import Need
 from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected, unanswered
-from pykraft.controller.describe_cluster import EndpointType
-from pykraft.controller.releases import RELEASES, Release
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME, KRAFT_VERSION, MetadataVersion
-from pykraft.image.model import BrokerRegistration
+from pykraft.core.controller.describe_cluster import EndpointType
+from pykraft.core.controller.releases import RELEASES, Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import FEATURE_NAME, KRAFT_VERSION, MetadataVersion
+from pykraft.core.image.model import BrokerRegistration
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

@@ -36,7 +36,7 @@ from pykraft.conformance.controller.situations import begin_shutdown
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.controller.topics import create, topic
 from pykraft.conformance.controller.workload import write_all_kinds
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 
 # From C-CFG on, no case lets the controller place replicas or complete a shutdown, which further brokers would change.

@@ -28,8 +28,8 @@ from pykraft.conformance.controller.rejections import changing_nothing, response
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import fenced_brokers
 from pykraft.conformance.controller.target import Controller, assigned_topic, deletion_by_name
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_partitions_request import (

@@ -15,7 +15,7 @@ from pykraft.conformance.controller.sessions import session_s, was_fenced
 from pykraft.conformance.controller.shutdown import wait_for_shutdown
 from pykraft.conformance.controller.situations import begin_shutdown
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import NO_LEADER
+from pykraft.core.image.model import NO_LEADER
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 

@@ -21,8 +21,8 @@ from pykraft.conformance.controller.directories import assign
 from pykraft.conformance.controller.partitions import Election, new_partition, partition_with_twins
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.controller.topics import CONFIGS
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.protocol.messages.alter_user_scram_credentials_request import (

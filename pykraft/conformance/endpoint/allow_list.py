@@ -23,8 +23,8 @@ from pykraft.conformance.endpoint.messages import (
     values,
     walk,
 )
+from pykraft.core.log.batch import COMPRESSION_MASK, HEADER_SIZE, MAGIC, TRANSACTIONAL_ATTRIBUTE, read_header
 from pykraft.errors import PykraftError
-from pykraft.log.batch import COMPRESSION_MASK, HEADER_SIZE, MAGIC, TRANSACTIONAL_ATTRIBUTE, read_header
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.uuids import ZERO_UUID

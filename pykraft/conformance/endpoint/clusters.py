@@ -11,7 +11,7 @@ from threading import Lock
 from pykraft.conformance.endpoint.clean_up import clean_up
 from pykraft.conformance.endpoint.client import Client, Endpoint
 from pykraft.conformance.endpoint.discovery import Target, new_prefix, reference
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 
 
 class Clusters:

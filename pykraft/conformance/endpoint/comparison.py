@@ -36,14 +36,14 @@ from pykraft.conformance.endpoint.messages import (
 from pykraft.conformance.endpoint.outcomes import Outcome, is_response
 from pykraft.conformance.endpoint.own_values import is_own
 from pykraft.conformance.endpoint.trees import FieldDifference, compare, merged
-from pykraft.errors import PykraftError
-from pykraft.log.batch import (
+from pykraft.core.log.batch import (
     CONTROL_ATTRIBUTE,
     HEADER_SIZE,
     LOG_APPEND_TIME_ATTRIBUTE,
     TRANSACTIONAL_ATTRIBUTE,
     read_header,
 )
+from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.layout import Field

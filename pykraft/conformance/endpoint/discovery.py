@@ -15,13 +15,13 @@ from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.client import Client, Endpoint
 from pykraft.conformance.endpoint.connection import UnreachableError
 from pykraft.conformance.endpoint.messages import BROKER_RESOURCE, ApiMessage, FieldValues, message
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.releases import Release
+from pykraft.core.controller.configs.release_definitions import broker_definitions
+from pykraft.core.controller.releases import Release
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, release_apis, releases, request_class
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.security.client import ClientSecurity
-from pykraft.testing.cluster_handle import cluster
+from pykraft.testing.clusters.cluster_handle import cluster
 
 K = ApiKey
 MIRRORED: Final = (

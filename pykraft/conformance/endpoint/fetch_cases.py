@@ -18,8 +18,8 @@ from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.conformance.endpoint.generator.defaults import KAFKA_GO, KAFKA_GO_WAIT_MS
 from pykraft.conformance.endpoint.messages import ApiMessage, FieldValue
 from pykraft.conformance.endpoint.trial import FETCH_TOPIC_IDS_SINCE, FailedError, SkippedError, Trial, require
+from pykraft.core.log.batch import TRANSACTIONAL_ATTRIBUTE
 from pykraft.journal.request import error_names
-from pykraft.log.batch import TRANSACTIONAL_ATTRIBUTE
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 

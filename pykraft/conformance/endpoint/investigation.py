@@ -19,7 +19,7 @@ from pykraft.conformance.endpoint.shrinking import shrunk
 from pykraft.conformance.endpoint.translation import Episode
 from pykraft.conformance.endpoint.trees import FieldDifference
 from pykraft.conformance.wire import Sent
-from pykraft.controller.releases import RELEASES, Release
+from pykraft.core.controller.releases import RELEASES, Release
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
 

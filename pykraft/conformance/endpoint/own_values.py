@@ -12,8 +12,8 @@ from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, walk
 from pykraft.conformance.endpoint.trees import FieldDifference
+from pykraft.core.log.batch import read_header
 from pykraft.errors import PykraftError
-from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey

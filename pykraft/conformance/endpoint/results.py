@@ -32,7 +32,7 @@ from pykraft.conformance.endpoint.trial import FailedError, Tried
 from pykraft.conformance.endpoint.wording import Wording, version_ranges
 from pykraft.conformance.report import CONNECT, Ability, Coverage, Result, Verdict, with_wire
 from pykraft.conformance.runner import PASSED_BYTES_MAX, UNREACHABLE
-from pykraft.controller.releases import RELEASES
+from pykraft.core.controller.releases import RELEASES
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError
 

@@ -29,8 +29,8 @@ from pykraft.conformance.endpoint.playback import Compared, Playback
 from pykraft.conformance.endpoint.probes import probe_coordinators, probe_topics
 from pykraft.conformance.endpoint.translation import Episode
 from pykraft.conformance.endpoint.workers import Workers
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.image.metadata_version import TRANSACTION_VERSION
+from pykraft.core.controller.configs.release_definitions import broker_definitions
+from pykraft.core.image.metadata_version import TRANSACTION_VERSION
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
 

@@ -31,7 +31,7 @@ from pykraft.conformance.report import Result
 from pykraft.conformance.runner import SelectionError
 from pykraft.conformance.suite import SUITE_ERROR, Output, exit_code
 from pykraft.conformance.terminal import Status
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
 from pykraft.journal.text import utc
 from pykraft.protocol.api import api_name
 

@@ -20,7 +20,7 @@ from pykraft.conformance.endpoint.messages import (
     values,
 )
 from pykraft.conformance.endpoint.outcomes import Outcome, is_response
-from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.core.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.layout import Field
 

@@ -23,9 +23,9 @@ from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, is_response
 from pykraft.conformance.endpoint.probes import create_topic
 from pykraft.conformance.rows import Comparison
 from pykraft.conformance.wire import Sent
+from pykraft.core.log.batch import read_header
 from pykraft.errors import PykraftError
 from pykraft.journal.request import error_names
-from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 

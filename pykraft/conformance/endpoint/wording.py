@@ -17,12 +17,12 @@ from pykraft.conformance.endpoint.messages import KEYS, ApiStruct, FieldValue, f
 from pykraft.conformance.endpoint.nulls import rejecting_client
 from pykraft.conformance.endpoint.outcomes import WAITS, WORDS, Kind, Unanswered, is_response
 from pykraft.conformance.rows import Comparison, text
+from pykraft.core.log.batch import COMPRESSION_MASK, read_header
 from pykraft.journal.request import error_names
-from pykraft.log.batch import COMPRESSION_MASK, read_header
 from pykraft.protocol.api import api_name
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.layout import Field
-from pykraft.ui.elements import shortened
+from pykraft.toolkit.ui.elements import shortened
 
 _TEXT_MAX: Final = 60
 _VALUE_MAX: Final = 160

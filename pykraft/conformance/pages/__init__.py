@@ -9,8 +9,8 @@ from pykraft.common.junit import clean
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.pages.case_page import case_page
 from pykraft.conformance.pages.overview import overview
-from pykraft.ui.elements import Element, e, to_html
-from pykraft.ui.site import static
+from pykraft.toolkit.ui.elements import Element, e, to_html
+from pykraft.toolkit.ui.site import static
 
 STYLE: Final = Path(__file__).with_name("pages.css")
 SCRIPT: Final = Path(__file__).with_name("filter.js")

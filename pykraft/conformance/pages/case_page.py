@@ -10,7 +10,7 @@ from pykraft.conformance.matrix import Matrix, Row
 from pykraft.conformance.pages.conversation import conversation
 from pykraft.conformance.pages.verdicts import breakable, command_line, look
 from pykraft.conformance.report import Result, differences, outcome, reason, releases
-from pykraft.ui.elements import Element, e
+from pykraft.toolkit.ui.elements import Element, e
 
 
 class _Column(NamedTuple):

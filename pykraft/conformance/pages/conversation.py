@@ -15,7 +15,7 @@ from pykraft.conformance.pages.marks import Place, marks
 from pykraft.conformance.report import Result, differences
 from pykraft.conformance.rows import Comparison, rows_of, text
 from pykraft.conformance.transcript import Line, transcript
-from pykraft.ui.elements import Element, Node, e, shortened
+from pykraft.toolkit.ui.elements import Element, Node, e, shortened
 
 ENTRIES_MAX: Final = 100
 """The most entries shown of an array, besides those with a marked field."""

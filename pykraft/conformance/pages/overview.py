@@ -18,7 +18,7 @@ from pykraft.conformance.pages.verdicts import LOOKS, breakable, command_line, l
 from pykraft.conformance.reference import kinds
 from pykraft.conformance.report import Cause, Report, Result, Verdict, differences, reason
 from pykraft.conformance.terminal import NEXT_MAX, lockouts
-from pykraft.ui.elements import Element, e, shortened
+from pykraft.toolkit.ui.elements import Element, e, shortened
 
 OUTCOME_MAX: Final = 200
 """The most characters of an outcome in the overview. The case's page has all."""

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from pykraft.conformance.matrix import SYMBOLS, is_blocked
 from pykraft.conformance.report import Result, Verdict
-from pykraft.ui.elements import Element, Node, e
+from pykraft.toolkit.ui.elements import Element, Node, e
 
 
 class Look(NamedTuple):

@@ -13,7 +13,7 @@ from pykraft.conformance.broker.target import NODE_ID
 from pykraft.conformance.broker.topic import Topic, by_topic, served
 from pykraft.conformance.case import expect, expect_errors, labelled, require, setting_up
 from pykraft.conformance.zk_broker.target import ZkBroker
-from pykraft.migration.propagator import RequestType
+from pykraft.core.migration.propagator import RequestType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import (
     LeaderAndIsrLiveLeader,

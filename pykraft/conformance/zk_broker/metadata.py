@@ -24,9 +24,9 @@ from pykraft.conformance.zk_broker.commands import (
 )
 from pykraft.conformance.zk_broker.registration import create_topic
 from pykraft.conformance.zk_broker.target import ZkBroker
+from pykraft.core.migration.propagator import LEADER_DURING_DELETE, RequestType
 from pykraft.journal.request import Request
 from pykraft.lab.ports import free_port
-from pykraft.migration.propagator import LEADER_DURING_DELETE, RequestType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData

@@ -17,9 +17,9 @@ from pykraft.conformance.case import Group, Level, expect, on, require
 from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.zk_broker.commands import Role, leader_and_isr, live_broker, stop_replica, update_metadata
 from pykraft.conformance.zk_broker.target import ZkBroker
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.core.image.metadata_version import FEATURE_NAME
+from pykraft.core.migration.propagator import EPOCH_DURING_DELETE, LEADER_DURING_DELETE
 from pykraft.lab.ports import free_port
-from pykraft.migration.propagator import EPOCH_DURING_DELETE, LEADER_DURING_DELETE
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_partitions_request import CreatePartitionsRequestData, CreatePartitionsTopic
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData

@@ -30,8 +30,8 @@ from pykraft.conformance.zk_broker.commands import (
     update_metadata,
 )
 from pykraft.conformance.zk_broker.target import ZkBroker
+from pykraft.core.migration.propagator import EPOCH_DURING_DELETE, LEADER_DURING_DELETE, RequestType
 from pykraft.journal.request import Request
-from pykraft.migration.propagator import EPOCH_DURING_DELETE, LEADER_DURING_DELETE, RequestType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 

@@ -27,7 +27,7 @@ from pykraft.conformance.zk_broker.commands import (
 )
 from pykraft.conformance.zk_broker.metadata import keeps_the_peer
 from pykraft.conformance.zk_broker.target import ZkBroker
-from pykraft.migration.propagator import EPOCH_DURING_DELETE
+from pykraft.core.migration.propagator import EPOCH_DURING_DELETE
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.uuids import ZERO_UUID

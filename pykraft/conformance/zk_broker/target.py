@@ -14,18 +14,18 @@ from pykraft.conformance.broker.start_watch import PATIENCE, Diagnosis
 from pykraft.conformance.broker.target import Broker, Settings
 from pykraft.conformance.case import Case, expect, require, setting_up
 from pykraft.conformance.waits import waiting_for
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import RELEASES, Release
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import RELEASES, Release
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.faults.requests import standing_rule
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.journal.request import Request
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker
-from pykraft.testing.async_handle import AsyncRule
-from pykraft.testing.zookeeper_access import ZooKeeper, connected
+from pykraft.testing.controllers.async_handle import AsyncRule
+from pykraft.testing.controllers.zookeeper_access import ZooKeeper, connected
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper

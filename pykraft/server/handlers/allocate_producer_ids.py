@@ -6,8 +6,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.producer_ids import allocate_producer_ids
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.producer_ids import allocate_producer_ids
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.protocol.messages.allocate_producer_ids_response import AllocateProducerIdsResponseData

@@ -16,8 +16,8 @@ from typing import Final
 import trio
 
 from pykraft.common.java.addresses import parse_address
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.quotas import alter_client_quotas, host_names
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.quotas import alter_client_quotas, host_names
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_client_quotas_request import AlterClientQuotasRequestData
 from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQuotasResponseData, EntityData, EntryData

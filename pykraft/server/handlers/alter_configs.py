@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from pykraft.controller.alter_configs import alter_configs
+from pykraft.core.controller.alter_configs import alter_configs
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_configs_request import AlterConfigsRequestData
 from pykraft.protocol.messages.alter_configs_response import AlterConfigsResourceResponse, AlterConfigsResponseData

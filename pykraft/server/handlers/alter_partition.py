@@ -1,14 +1,14 @@
 """AlterPartition (56): v0–3. A leader reports the ISR it sees.
 
-- Checks and errors per partition: pykraft.controller.alter_partition. No timeout.
+- Checks and errors per partition: pykraft.core.controller.alter_partition. No timeout.
 - Needs CLUSTER_ACTION on the cluster.
 - A request-level error sets the top-level code.
 """
 
 from __future__ import annotations
 
-from pykraft.controller.alter_partition import alter_partition
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.alter_partition import alter_partition
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData
 from pykraft.protocol.messages.alter_partition_response import AlterPartitionResponseData

@@ -9,9 +9,9 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import partition_limit_error
-from pykraft.controller.reassignment import alter_partition_reassignments
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import partition_limit_error
+from pykraft.core.controller.reassignment import alter_partition_reassignments
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_partition_reassignments_request import AlterPartitionReassignmentsRequestData
 from pykraft.protocol.messages.alter_partition_reassignments_response import (

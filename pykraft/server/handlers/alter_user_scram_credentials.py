@@ -6,8 +6,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.scram import alter_user_scram_credentials
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.scram import alter_user_scram_credentials
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_user_scram_credentials_request import AlterUserScramCredentialsRequestData
 from pykraft.protocol.messages.alter_user_scram_credentials_response import (

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import re
 
-from pykraft.image.metadata_version import KRAFT_VERSION
+from pykraft.core.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData

@@ -6,8 +6,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.assign_replicas import assign_replicas_to_dirs
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.assign_replicas import assign_replicas_to_dirs
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.assign_replicas_to_dirs_request import AssignReplicasToDirsRequestData
 from pykraft.protocol.messages.assign_replicas_to_dirs_response import AssignReplicasToDirsResponseData

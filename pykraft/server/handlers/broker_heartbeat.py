@@ -10,8 +10,8 @@ reports lost and cordoned directories.
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.fencing import is_renewal, process_broker_heartbeat, renew_session
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.fencing import is_renewal, process_broker_heartbeat, renew_session
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData

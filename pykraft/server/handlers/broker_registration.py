@@ -1,6 +1,6 @@
 """BrokerRegistration (62): v0–4. A broker registers and gets its epoch.
 
-- Every check in Kafka's order, see pykraft.controller.registration; the epoch is the offset of the record.
+- Every check in Kafka's order, see pykraft.core.controller.registration; the epoch is the offset of the record.
 - Also served in PRE_MIGRATION.
 - Needs CLUSTER_ACTION on the cluster.
 - A request-level error sets the top-level code.
@@ -8,9 +8,9 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
-from pykraft.controller.registration import register_broker
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.registration import register_broker
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData

@@ -7,8 +7,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.controller_registration import register_controller
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.controller_registration import register_controller
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.controller_registration_request import ControllerRegistrationRequestData
 from pykraft.protocol.messages.controller_registration_response import ControllerRegistrationResponseData

@@ -7,8 +7,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.acls import check_create_acls_body, create_acls
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.acls import check_create_acls_body, create_acls
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.create_acls_request import CreateAclsRequestData
 from pykraft.protocol.messages.create_acls_response import AclCreationResult, CreateAclsResponseData

@@ -7,7 +7,7 @@
 
 from __future__ import annotations
 
-from pykraft.controller.tokens import create_delegation_token
+from pykraft.core.controller.tokens import create_delegation_token
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
 from pykraft.protocol.messages.create_delegation_token_response import CreateDelegationTokenResponseData

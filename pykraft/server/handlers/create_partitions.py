@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.controller.partitions import create_partitions
+from pykraft.core.controller.partitions import create_partitions
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.create_partitions_request import CreatePartitionsRequestData
 from pykraft.protocol.messages.create_partitions_response import (

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.controller.topics import create_topics
+from pykraft.core.controller.topics import create_topics
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreatableTopicResult, CreateTopicsResponseData

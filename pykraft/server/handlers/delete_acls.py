@@ -8,8 +8,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.acls import check_delete_acls_body, delete_acls
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.acls import check_delete_acls_body, delete_acls
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsRequestData
 from pykraft.protocol.messages.delete_acls_response import DeleteAclsFilterResult, DeleteAclsResponseData

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.controller.errors import ApiError
-from pykraft.controller.migration_differences import Difference
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.topics import delete_topics
-from pykraft.image.model import ZkMigrationState
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.migration_differences import Difference
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.controller.topics import delete_topics
+from pykraft.core.image.model import ZkMigrationState
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from pykraft.controller.acls import acls_to_describe, check_describe_acls_body, describe_acls
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.acls import acls_to_describe, check_describe_acls_body, describe_acls
+from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
 from pykraft.protocol.messages.describe_acls_response import DescribeAclsResponseData

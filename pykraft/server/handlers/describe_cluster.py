@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from pykraft.controller.describe_cluster import describe_cluster
+from pykraft.core.controller.describe_cluster import describe_cluster
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.describe_cluster_response import DescribeClusterResponseData

@@ -15,10 +15,10 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from pykraft.controller.authorizer import Authorize
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.describe_configs import describe_configs
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.controller.authorizer import Authorize
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.describe_configs import describe_configs
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource

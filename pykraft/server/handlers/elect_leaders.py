@@ -9,9 +9,9 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.election import elect_leaders
-from pykraft.controller.errors import partition_limit_error
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.election import elect_leaders
+from pykraft.core.controller.errors import partition_limit_error
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
 from pykraft.protocol.messages.elect_leaders_response import (

@@ -17,9 +17,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
-from pykraft.controller.result import Requester
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.result import Requester
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, ProtocolError, UnsupportedVersionError
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from pykraft.controller.tokens import expire_delegation_token
+from pykraft.core.controller.tokens import expire_delegation_token
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.expire_delegation_token_request import ExpireDelegationTokenRequestData
 from pykraft.protocol.messages.expire_delegation_token_response import ExpireDelegationTokenResponseData

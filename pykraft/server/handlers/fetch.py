@@ -2,8 +2,8 @@
 
 - Serves only `__cluster_metadata`-0, by its topic id. Anything else, and so any version below 13, gets a top-level
   INVALID_REQUEST (42).
-- pykraft.raft.divergence decides between records, a diverging epoch and a snapshot. The request waits up to MaxWaitMs
-  for the log or the high watermark to move. Every response names the leader.
+- pykraft.core.raft.divergence decides between records, a diverging epoch and a snapshot. The request waits up to
+  MaxWaitMs for the log or the high watermark to move. Every response names the leader.
 - Returns up to RECORDS_BYTES_MAX (1 MB) of records, less while many responses are unread, but always a whole batch.
 - A request-level error sets the top-level code, and below v13 also each partition's. Errors about the leader and its
   epoch are always partition errors (KafkaRaftClient.java).
@@ -15,13 +15,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.raft import responses
+from pykraft.core.raft.events import RaftResponse
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchableTopicResponse, FetchResponseData, PartitionData
-from pykraft.raft import responses
-from pykraft.raft.events import RaftResponse
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, RequestError, Services
 

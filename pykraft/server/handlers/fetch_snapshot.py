@@ -17,14 +17,14 @@ from typing import cast
 
 import trio
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.log.checkpoint import checkpoint_name
-from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.log.checkpoint import checkpoint_name
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.raft.snapshot_requests import add_chunk, admitted
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_snapshot_request import FetchSnapshotRequestData
 from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData, PartitionSnapshot
-from pykraft.raft.snapshot_requests import add_chunk, admitted
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, Services
 

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from pykraft.controller.alter_configs import incremental_alter_configs
+from pykraft.core.controller.alter_configs import incremental_alter_configs
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.incremental_alter_configs_request import IncrementalAlterConfigsRequestData
 from pykraft.protocol.messages.incremental_alter_configs_response import (

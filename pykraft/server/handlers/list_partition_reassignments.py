@@ -6,8 +6,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.reassignment import list_partition_reassignments
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.reassignment import list_partition_reassignments
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.list_partition_reassignments_request import ListPartitionReassignmentsRequestData
 from pykraft.protocol.messages.list_partition_reassignments_response import (

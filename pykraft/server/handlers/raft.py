@@ -1,4 +1,4 @@
-"""The quorum's APIs that `pykraft.raft.node` handles. Partition-level errors include the leader and its epoch.
+"""The quorum's APIs that `pykraft.core.raft.node` handles. Partition-level errors include the leader and its epoch.
 
 Vote (52): v0–2. A candidate asks for our vote; from v2 on also for a pre-vote, which is not binding.
 BeginQuorumEpoch (53): v0–1. A new leader announces itself.
@@ -13,9 +13,9 @@ replicas' times, v2 directory ids and endpoints.
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.raft.events import RaftRequest, RaftResponse
 from pykraft.protocol.api import ApiKey
-from pykraft.raft.events import RaftRequest, RaftResponse
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext
 

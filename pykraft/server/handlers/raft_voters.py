@@ -15,8 +15,8 @@ Source: raft/internals/{AddVoter,RemoveVoter,UpdateVoter}Handler.java.
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData

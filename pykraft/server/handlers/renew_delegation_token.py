@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from pykraft.controller.tokens import renew_delegation_token
+from pykraft.core.controller.tokens import renew_delegation_token
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.renew_delegation_token_request import RenewDelegationTokenRequestData
 from pykraft.protocol.messages.renew_delegation_token_response import RenewDelegationTokenResponseData

@@ -7,8 +7,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.unregister import unregister_broker
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.unregister import unregister_broker
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.protocol.messages.unregister_broker_response import UnregisterBrokerResponseData

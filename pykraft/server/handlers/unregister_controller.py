@@ -9,8 +9,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.controller_registration import unregister_controller
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.controller_registration import unregister_controller
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.unregister_controller_request import UnregisterControllerRequestData
 from pykraft.protocol.messages.unregister_controller_response import UnregisterControllerResponseData

@@ -9,8 +9,8 @@
 
 from __future__ import annotations
 
-from pykraft.controller.authorizer import AclOperation
-from pykraft.controller.features import update_features, upgrades_quorum
+from pykraft.core.controller.authorizer import AclOperation
+from pykraft.core.controller.features import update_features, upgrades_quorum
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.update_features_request import UpdateFeaturesRequestData
 from pykraft.protocol.messages.update_features_response import UpdateFeaturesResponseData

@@ -39,21 +39,21 @@ from typing import Final, Protocol, TypeAlias, TypeVar
 import trio
 
 from pykraft.config.listeners import SecurityProtocol
-from pykraft.controller.migration_differences import Difference
-from pykraft.gate import Gate, NoResponseError, is_sequel
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import BrokerRegistration, Endpoint
-from pykraft.migration.avoided_problems import Replica
-from pykraft.migration.image_excerpt import ImageExcerpt
-from pykraft.migration.missed_deletions import MissedDeletions
-from pykraft.migration.propagator import (
+from pykraft.core.controller.migration_differences import Difference
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import BrokerRegistration, Endpoint
+from pykraft.core.migration.avoided_problems import Replica
+from pykraft.core.migration.image_excerpt import ImageExcerpt
+from pykraft.core.migration.missed_deletions import MissedDeletions
+from pykraft.core.migration.propagator import (
     LEADER_AND_ISR_VERSION,
     STOP_REPLICA_VERSION,
     UPDATE_METADATA_VERSION,
     Propagator,
     repeatable,
 )
+from pykraft.gate import Gate, NoResponseError, is_sequel
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final, TypeAlias
 
 from pykraft.common.wording import counted, some
-from pykraft.migration.propagator import ControlRequest, RequestType
+from pykraft.core.migration.propagator import ControlRequest, RequestType
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.leader_and_isr_response import LeaderAndIsrResponseData

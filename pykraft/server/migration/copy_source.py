@@ -6,9 +6,9 @@ Source: KRaftMigrationDriver.areZkBrokersReadyForMigration (Kafka 3.9).
 from __future__ import annotations
 
 from pykraft.client.zk_reader import Assigned, read_assigned
-from pykraft.controller.migration_differences import Difference, DifferencePolicy
-from pykraft.migration.entity_znodes import AmbiguousEntityError
-from pykraft.migration.zk_contents import PasswordEncoder, UnsupportedSecretError
+from pykraft.core.controller.migration_differences import Difference, DifferencePolicy
+from pykraft.core.migration.entity_znodes import AmbiguousEntityError
+from pykraft.core.migration.zk_contents import PasswordEncoder, UnsupportedSecretError
 from pykraft.server.migration.jobs import check_copy
 from pykraft.server.migration.skipped_znodes import is_skipped_by_kafka, without_znodes
 from pykraft.zookeeper import paths

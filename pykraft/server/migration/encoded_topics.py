@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from pykraft.migration.propagator import LEADER_AND_ISR_VERSION, UPDATE_METADATA_VERSION, ControlRequest
+from pykraft.core.migration.propagator import LEADER_AND_ISR_VERSION, UPDATE_METADATA_VERSION, ControlRequest
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData

@@ -22,9 +22,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.client.zk_reader import state_from
-from pykraft.controller.migration_differences import OWN_WAY, DifferencePolicy
-from pykraft.migration import claim_record
-from pykraft.migration.claim import (
+from pykraft.core.controller.migration_differences import OWN_WAY, DifferencePolicy
+from pykraft.core.migration import claim_record
+from pykraft.core.migration.claim import (
     AlreadyClaimed,
     ClaimRefusal,
     claim_result,
@@ -33,8 +33,8 @@ from pykraft.migration.claim import (
     plan_renewal,
     refuse_if_rolled_back,
 )
-from pykraft.migration.claim_record import ClaimRecord, LogPosition
-from pykraft.migration.operations import (
+from pykraft.core.migration.claim_record import ClaimRecord, LogPosition
+from pykraft.core.migration.operations import (
     Applied,
     LostClaim,
     MigrationChanged,
@@ -47,9 +47,9 @@ from pykraft.migration.operations import (
     split,
     transaction_result,
 )
-from pykraft.migration.rejected_entities import RejectedEntities
-from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
-from pykraft.migration.zk_contents import PasswordEncoder
+from pykraft.core.migration.rejected_entities import RejectedEntities
+from pykraft.core.migration.states import EMPTY, ZkMigrationLeadershipState
+from pykraft.core.migration.zk_contents import PasswordEncoder
 from pykraft.server.migration.kafka_imitation import KafkaImitation
 from pykraft.server.migration.older_log_znodes import stored_claim_record
 from pykraft.server.migration.skipped_znodes import without_closed_znodes

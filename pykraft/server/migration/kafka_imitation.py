@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from pykraft.controller.migration_differences import Difference, DifferencePolicy, ReproducedError
-from pykraft.migration.operations import topic_with_leftover_config
+from pykraft.core.controller.migration_differences import Difference, DifferencePolicy, ReproducedError
+from pykraft.core.migration.operations import topic_with_leftover_config
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import Op
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from pykraft.migration.propagator import repeatable
+from pykraft.core.migration.propagator import repeatable
 from pykraft.server.migration.request_batches import Batch, Queued
 
 

@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from pykraft.controller.activation import no_op_record
-from pykraft.migration import claim_record, events, refused_logs
-from pykraft.migration.refused_logs import RefusedLogs, Unreadable
-from pykraft.migration.states import ZkMigrationLeadershipState
+from pykraft.core.controller.activation import no_op_record
+from pykraft.core.migration import claim_record, events, refused_logs
+from pykraft.core.migration.refused_logs import RefusedLogs, Unreadable
+from pykraft.core.migration.states import ZkMigrationLeadershipState
 from pykraft.server.services import MetadataWriter
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZkCode

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from pykraft.client.zk_reader import has_acls
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.migration.protection import AUTHORIZER, SET_ACL, missing_settings
 from pykraft.errors import PykraftError
-from pykraft.migration.protection import AUTHORIZER, SET_ACL, missing_settings
 from pykraft.zookeeper.ops import protection_of_brokers
 from pykraft.zookeeper.port import ZooKeeperPort
 

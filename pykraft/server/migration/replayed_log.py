@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.migration.avoided_problems import wrongly_replayed
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.migration.avoided_problems import wrongly_replayed
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
 from pykraft.server.image_loader import replay

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 import trio
 
-from pykraft.controller.migration_differences import Difference
-from pykraft.image.delta import MetadataDelta
-from pykraft.migration.image_excerpt import ImageExcerpt
-from pykraft.migration.propagator import ControlRequest, Missed, Propagator, incremental
+from pykraft.core.controller.migration_differences import Difference
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.migration.image_excerpt import ImageExcerpt
+from pykraft.core.migration.propagator import ControlRequest, Missed, Propagator, incremental
 from pykraft.protocol.api import ApiKey
 from pykraft.server.migration.encoded_topics import TopicEncoder
 

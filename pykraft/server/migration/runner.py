@@ -17,26 +17,26 @@ from typing import Final
 import trio
 
 from pykraft.client.zk_reader import broker_addresses, children, scram_users
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.controller.log_lines import LogLine
-from pykraft.controller.migration_differences import OWN_WAY, Difference, ReproducedError
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.log_lines import LogLine
+from pykraft.core.controller.migration_differences import OWN_WAY, Difference, ReproducedError
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ZkMigrationState
+from pykraft.core.migration import effects, events, preconditions
+from pykraft.core.migration.avoided_problems import AvoidedProblems, named_topics, recreated_at_once
+from pykraft.core.migration.claim import ClaimRefusal
+from pykraft.core.migration.claim_record import Claimant
+from pykraft.core.migration.driver import MigrationDriver
+from pykraft.core.migration.dual_write.kafkas_way import REJECTIONS
+from pykraft.core.migration.operations import UnrepairableError, ZkOperation, count_by_type
+from pykraft.core.migration.preconditions import kafkas_line_for_missing_brokers
+from pykraft.core.migration.propagator import gets_requests
+from pykraft.core.migration.rejected_entities import RejectedEntities, entity_of
+from pykraft.core.migration.states import MigrationDriverState
+from pykraft.core.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.gate import Gate
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ZkMigrationState
-from pykraft.migration import effects, events, preconditions
-from pykraft.migration.avoided_problems import AvoidedProblems, named_topics, recreated_at_once
-from pykraft.migration.claim import ClaimRefusal
-from pykraft.migration.claim_record import Claimant
-from pykraft.migration.driver import MigrationDriver
-from pykraft.migration.dual_write.kafkas_way import REJECTIONS
-from pykraft.migration.operations import UnrepairableError, ZkOperation, count_by_type
-from pykraft.migration.preconditions import kafkas_line_for_missing_brokers
-from pykraft.migration.propagator import gets_requests
-from pykraft.migration.rejected_entities import RejectedEntities, entity_of
-from pykraft.migration.states import MigrationDriverState
-from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.events import Emit
 from pykraft.server.migration.broker_channels import BrokerChannels

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, cast
 
 from pykraft.common import documents
-from pykraft.migration.rejected_entities import RejectedEntities, entity_at
+from pykraft.core.migration.rejected_entities import RejectedEntities, entity_at
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
 from pykraft.zookeeper.port import DataResult, GetData, ReadError, ReadRequest, ReadResult, ZooKeeperPort

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.migration.passwords import EncryptingPasswordEncoder, password_encoder
-from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.migration.passwords import EncryptingPasswordEncoder, password_encoder
+from pykraft.core.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import Op, SetData, ZooKeeperPort

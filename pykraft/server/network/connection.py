@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from pykraft.common.address import HostPort
-from pykraft.controller.result import Requester
+from pykraft.core.controller.result import Requester
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode

@@ -12,12 +12,12 @@ from typing import Final
 import trio
 
 from pykraft.config.errors import ConfigError
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.effective import broker_configs
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.effective import broker_configs
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType
 from pykraft.errors import PykraftError
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType
 
 log = logging.getLogger(__name__)
 

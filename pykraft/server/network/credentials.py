@@ -6,12 +6,12 @@ import base64
 
 from msgspec.structs import astuple
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.scram import ScramMechanism
-from pykraft.controller.tokens import token_hmac
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import DelegationToken, ScramCredential, ScramKey
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.scram import ScramMechanism
+from pykraft.core.controller.tokens import token_hmac
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import DelegationToken, ScramCredential, ScramKey
 from pykraft.security.sasl import Credential, Token
 
 

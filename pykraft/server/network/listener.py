@@ -25,8 +25,8 @@ import trio
 from pykraft.common.accept import serve_connections
 from pykraft.common.address import HostPort
 from pykraft.common.ports import open_listeners
+from pykraft.core.image.model import Endpoint
 from pykraft.gate import KilledError, NoResponseError, OneWayRequestError
-from pykraft.image.model import Endpoint
 from pykraft.protocol.api import ApiKey
 from pykraft.security.settings import ANONYMOUS, HandshakeError
 from pykraft.server.network.arrivals import ARRIVALS_AT_ONCE, HANDSHAKES_AT_ONCE, Arrivals

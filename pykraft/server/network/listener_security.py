@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.providers import PROVIDERS
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.effective import broker_configs
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.effective import broker_configs
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType
 from pykraft.security.login import SaslServerAuthenticator
 from pykraft.security.mechanisms import ListenerMechanisms
 from pykraft.security.principals import RULES_KEY, principal_of, principal_rules

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
 from pykraft.gate import NoResponseError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from pykraft.raft.node import RaftNode
+from pykraft.core.raft.node import RaftNode
 from pykraft.server.writer import LeadershipLostError
 
 

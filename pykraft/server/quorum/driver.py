@@ -12,26 +12,26 @@ from typing import Final, cast
 
 import trio
 
-from pykraft.controller.result import ControlRecord
+from pykraft.core.controller.result import ControlRecord
+from pykraft.core.log.batch import check_crc, encode_control_batch, iter_headers, read_header, whole_batches
+from pykraft.core.log.disk import DiskOperation, DiskStep
+from pykraft.core.log.epochs import OffsetAndEpoch
+from pykraft.core.log.errors import CorruptBatchError, CorruptLogError, LogError, OffsetOutOfRangeError
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.log.quorum_state import FILE_NAME, write_quorum_state
+from pykraft.core.raft import events, requests
+from pykraft.core.raft.events import Effect, Event, LeaderChanged, LogFlushed, RaftRequest, RaftResponse, ReplyFetch
+from pykraft.core.raft.node import RaftNode
+from pykraft.core.raft.roles import Role
+from pykraft.core.raft.voter_set import Endpoint, VoterNode, VoterSet
 from pykraft.errors import PykraftError
 from pykraft.gate import Gate
-from pykraft.log.batch import check_crc, encode_control_batch, iter_headers, read_header, whole_batches
-from pykraft.log.disk import DiskOperation, DiskStep
-from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogError, OffsetOutOfRangeError
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.log.quorum_state import FILE_NAME, write_quorum_state
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
-from pykraft.raft import events, requests
-from pykraft.raft.events import Effect, Event, LeaderChanged, LogFlushed, RaftRequest, RaftResponse, ReplyFetch
-from pykraft.raft.node import RaftNode
-from pykraft.raft.roles import Role
-from pykraft.raft.voter_set import Endpoint, VoterNode, VoterSet
 from pykraft.server.clock import without_pauses
 from pykraft.server.quorum.commits import require_leader, wait_committed
 from pykraft.server.quorum.failures import Failure

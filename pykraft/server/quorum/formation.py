@@ -17,14 +17,14 @@ import trio
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.log.checkpoint import BOOTSTRAP_NAME
-from pykraft.log.meta_properties import read_meta_properties
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.log.quorum_state import read_quorum_state
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.log.checkpoint import BOOTSTRAP_NAME
+from pykraft.core.log.meta_properties import read_meta_properties
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.log.quorum_state import read_quorum_state
+from pykraft.core.raft.config import RECOVER_QUORUM
+from pykraft.core.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.protocol.uuids import Uuid, uuid_to_text
-from pykraft.raft.config import RECOVER_QUORUM
-from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.server.quorum.own_address import first_other_server
 from pykraft.server.quorum.recorded_quorum import recorded_voters
 from pykraft.server.settings import NodeSettings

@@ -10,8 +10,8 @@ import trio
 
 from pykraft.common.address import HostPort
 from pykraft.common.wording import some
-from pykraft.raft.config import RECOVER_QUORUM, QuorumConfig
-from pykraft.raft.voter_set import Endpoint, VoterSet
+from pykraft.core.raft.config import RECOVER_QUORUM, QuorumConfig
+from pykraft.core.raft.voter_set import Endpoint, VoterSet
 from pykraft.server.events import Emit
 from pykraft.server.quorum.failures import Failure
 

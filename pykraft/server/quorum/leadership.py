@@ -11,18 +11,18 @@ from pathlib import Path
 
 import trio
 
-from pykraft.controller.activation import ActivationError, EarlyFinalizationError
-from pykraft.controller.controller_registration import own_registration
-from pykraft.controller.errors import ApiError
-from pykraft.controller.log_lines import LogLine
-from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import Endpoint, ZkMigrationState
-from pykraft.log.errors import LogError
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.controller.activation import ActivationError, EarlyFinalizationError
+from pykraft.core.controller.controller_registration import own_registration
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.log_lines import LogLine
+from pykraft.core.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import Endpoint, ZkMigrationState
+from pykraft.core.log.errors import LogError
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.raft.events import LeaderChanged
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import Uuid
-from pykraft.raft.events import LeaderChanged
 from pykraft.server.bootstrap import activate
 from pykraft.server.events import Emit
 from pykraft.server.image_loader import ImageLoader

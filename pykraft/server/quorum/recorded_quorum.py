@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pykraft.controller.releases import Release
-from pykraft.log.batch import Batch, decode_batch, read_header
-from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.raft.voter_set import KRAFT_VOTERS, RecordedVoters, VoterSet
+from pykraft.core.controller.releases import Release
+from pykraft.core.log.batch import Batch, decode_batch, read_header
+from pykraft.core.log.checkpoint import checkpoint_name, iter_checkpoint
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.raft.voter_set import KRAFT_VOTERS, RecordedVoters, VoterSet
 from pykraft.server.storage import StorageError
 
 

@@ -12,9 +12,9 @@ from typing import Final
 import trio
 from msgspec.structs import replace
 
-from pykraft.controller.releases import EVERY_FEATURE
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ControllerRegistration
+from pykraft.core.controller.releases import EVERY_FEATURE
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ControllerRegistration
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import controller_registration_request

@@ -12,20 +12,20 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import trio
 
-from pykraft.controller.errors import ApiError
-from pykraft.controller.registration import static_quorum_brokers
-from pykraft.controller.result import ControllerResult, ControlRecord
-from pykraft.image.metadata_version import KRAFT_VERSION
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.registration import static_quorum_brokers
+from pykraft.core.controller.result import ControllerResult, ControlRecord
+from pykraft.core.image.metadata_version import KRAFT_VERSION
+from pykraft.core.raft import requests, voter_changes
+from pykraft.core.raft.node import RaftNode
+from pykraft.core.raft.voter_changes import VoterChangeError
+from pykraft.core.raft.voter_set import Endpoint, ReplicaKey, VoterNode, VoterSet
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
-from pykraft.raft import requests, voter_changes
-from pykraft.raft.node import RaftNode
-from pykraft.raft.voter_changes import VoterChangeError
-from pykraft.raft.voter_set import Endpoint, ReplicaKey, VoterNode, VoterSet
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.server.scheduler import within_epoch
 from pykraft.server.services import MetadataWriter

@@ -10,14 +10,14 @@ import trio
 
 from pykraft.client.metadata_log import set_replica
 from pykraft.client.quorum import NodeClient, NodeRequestError
+from pykraft.core.raft.requests import is_pre_vote
+from pykraft.core.raft.voter_set import Endpoint
 from pykraft.errors import PykraftError
 from pykraft.gate import Gate
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.fetch_request import FetchRequestData
-from pykraft.raft.requests import is_pre_vote
-from pykraft.raft.voter_set import Endpoint
 from pykraft.security.client import ClientSecurity
 from pykraft.server.network.own_connections import OwnConnections
 from pykraft.transport import Connection, FrameError, Traffic, next_login_s, secured

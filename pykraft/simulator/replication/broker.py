@@ -17,11 +17,11 @@ from pykraft.broker.replication.replica_reports import RETRY_BACKOFF_S, IsrChang
 from pykraft.broker.replication.session_cache import FetchSessionCache
 from pykraft.broker.state import BrokerState
 from pykraft.client.metadata_log import REPLICA_STATE_SINCE
-from pykraft.controller.alter_partition import alter_partition
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.alter_partition import alter_partition
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey, release_apis
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.messages.fetch_request import FetchRequestData

@@ -10,8 +10,8 @@ from typing import Final
 from pykraft.broker.replication.partition_read import Fetcher
 from pykraft.broker.replication.session_cache import next_epoch
 from pykraft.broker.storage.record_batch import encode_batch, split_batches, with_crc
-from pykraft.controller.errors import ApiError
-from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.fetch_response import FetchResponseData

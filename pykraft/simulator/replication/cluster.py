@@ -11,9 +11,9 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.settings import broker_config
 from pykraft.broker.state import BrokerState
 from pykraft.client.metadata_log import REPLICA_STATE_SINCE
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import NO_LEADER, PartitionRegistration
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.replication.broker import Broker
 from pykraft.simulator.replication.controller import TOPIC, Controller

@@ -7,17 +7,17 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from pykraft.broker.controller_client.identity import BrokerIdentity
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.election import elect_leaders
-from pykraft.controller.fencing import end_session, process_broker_heartbeat
-from pykraft.controller.heartbeats import BrokerHeartbeatManager
-from pykraft.controller.reassignment import alter_partition_reassignments
-from pykraft.controller.registration import register_broker
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.topics import create_topics
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME
-from pykraft.image.model import PartitionRegistration
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.election import elect_leaders
+from pykraft.core.controller.fencing import end_session, process_broker_heartbeat
+from pykraft.core.controller.heartbeats import BrokerHeartbeatManager
+from pykraft.core.controller.reassignment import alter_partition_reassignments
+from pykraft.core.controller.registration import register_broker
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.controller.topics import create_topics
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import FEATURE_NAME
+from pykraft.core.image.model import PartitionRegistration
 from pykraft.protocol.messages import alter_partition_reassignments_request as reassignments
 from pykraft.protocol.messages import create_topics_request as creation
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.replica_log import SimulatedLog
-from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.core.log.batch import HEADER_SIZE, read_header
 from pykraft.simulator.invariants import InvariantError
 
 

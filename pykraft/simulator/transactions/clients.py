@@ -12,8 +12,8 @@ from pykraft.broker.replication.partition_read import Fetcher
 from pykraft.broker.storage.record_batch import Record, decode_records, encode_batch, read_marker, split_batches
 from pykraft.broker.transactions.shard import Shard
 from pykraft.broker.transactions.transaction import VERSION_2, Producer
-from pykraft.controller.errors import ApiError
-from pykraft.log.batch import read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.fetch_response import FetchResponseData, PartitionData

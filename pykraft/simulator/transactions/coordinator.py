@@ -18,9 +18,9 @@ from pykraft.broker.transactions.producer_ids import ProducerIds
 from pykraft.broker.transactions.shard import Shard
 from pykraft.broker.transactions.transaction import VERSION_2, PartitionName, Producer
 from pykraft.broker.transactions.verifier import Verifier
-from pykraft.controller.errors import ApiError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.batch import read_header
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.simulator.replication.broker import Broker
 from pykraft.simulator.replication.controller import TOPIC

@@ -11,7 +11,7 @@ from pykraft.broker.log_cleaner import may_diverge
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.compaction import compact, compact_now, due_offset
 from pykraft.broker.transactions.transaction import VERSION_2
-from pykraft.image.metadata_version import TRANSACTION_VERSION
+from pykraft.core.image.metadata_version import TRANSACTION_VERSION
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.replication.broker import Broker
 from pykraft.simulator.replication.cluster import FaultyCluster, Step, brokers_config

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
 
 from pykraft.broker.replication.partition import SimulatedPartition
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.simulator.replication.broker import Broker
 from pykraft.simulator.replication.world import World

@@ -11,12 +11,12 @@ from pykraft.broker.broker import SimulatedBroker
 from pykraft.chaos.faults import FAULTS, Fault, summary
 from pykraft.faults.errors import FaultError
 from pykraft.server.http import HttpError
-from pykraft.testing.cluster_handle import Cluster
+from pykraft.testing.clusters.cluster_handle import Cluster
 from pykraft.testing.http import responses
 from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
 
 if TYPE_CHECKING:
-    from pykraft.testing.chaos.injector import InjectedFault
+    from pykraft.testing.clusters.chaos.injector import InjectedFault
 
 BROKERS: Final = Routes("Brokers of pykraft cluster")
 WAIT_S: Final = 30.0

@@ -8,14 +8,14 @@ from typing import Annotated, Final
 from pykraft.faults.errors import FaultError
 from pykraft.faults.migration import STATES
 from pykraft.server.http import HttpError
-from pykraft.testing.controller_handle import Controller
-from pykraft.testing.controller_thread import START_TIMEOUT_S
+from pykraft.testing.controllers.controller_handle import Controller
+from pykraft.testing.controllers.controller_thread import START_TIMEOUT_S
+from pykraft.testing.controllers.handle import Handle
+from pykraft.testing.controllers.quorum_handle import Quorum
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
-from pykraft.testing.handle import Handle
 from pykraft.testing.http import responses
 from pykraft.testing.http.lists import Waiting, filters, polled
 from pykraft.testing.http.routes import Arguments, Given, Int32, Routes, Seconds, about
-from pykraft.testing.quorum_handle import Quorum
 
 CONTROLLERS: Final = Routes("Controllers")
 MIGRATION: Final = Routes("Migration")

@@ -13,16 +13,16 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from pykraft.common import real_time
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType, TopicImage
-from pykraft.log_tools.image_json import broker_to_json, topic_to_json
-from pykraft.log_tools.secrets import json_without_secrets
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType, TopicImage
 from pykraft.protocol.uuids import uuid_from_text
-from pykraft.testing.handle import Handle, group_of, read_in_thread
+from pykraft.testing.controllers.handle import Handle, group_of, read_in_thread
 from pykraft.testing.http.lists import INSTEAD_SHOWN_MAX, Waiting, encoded, selector
 from pykraft.testing.http.responses import Json
 from pykraft.testing.http.routes import Given
+from pykraft.toolkit.log.records.image_json import broker_to_json, topic_to_json
+from pykraft.toolkit.log.records.secrets import json_without_secrets
 
 
 class Entities(NamedTuple):

@@ -15,17 +15,17 @@ from pykraft.faults.requests import APIS
 from pykraft.journal.request import Request
 from pykraft.journal.selection import ANY_ERROR
 from pykraft.journal.text import as_json
-from pykraft.log_tools.image_json import image_to_json, topic_to_json
-from pykraft.log_tools.secrets import json_without_secrets
 from pykraft.server.events import EVENTS
+from pykraft.testing.controllers.handle import Handle, copied_image_of
 from pykraft.testing.errors import IncompleteSearchError, WaitTimeoutError
-from pykraft.testing.handle import Handle, copied_image_of
 from pykraft.testing.http import responses
 from pykraft.testing.http.entities import BROKERS, TOPICS, list_entities
 from pykraft.testing.http.lists import Waiting, encoded, filters
 from pykraft.testing.http.responses import Json
 from pykraft.testing.http.routes import Arguments, Given, Routes, about
 from pykraft.testing.http.rules import ERRORS
+from pykraft.toolkit.log.records.image_json import image_to_json, topic_to_json
+from pykraft.toolkit.log.records.secrets import json_without_secrets
 
 REQUESTS_SHOWN_MAX: Final = 1_000
 SHOWN_BYTES_MAX: Final = 16 * 1024 * 1024

@@ -9,11 +9,11 @@ from typing import Annotated, Final, TypedDict
 import msgspec
 
 from pykraft.faults.errors import FaultError
-from pykraft.testing.cluster_handle import Cluster
-from pykraft.testing.cluster_records import LEADERS_TIMEOUT_S
+from pykraft.testing.clusters.cluster_handle import Cluster
+from pykraft.testing.clusters.cluster_records import LEADERS_TIMEOUT_S
+from pykraft.testing.clusters.records import Data, Record
 from pykraft.testing.http.lists import Waiting
 from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
-from pykraft.testing.records import Data, Record
 
 RECORDS: Final = Routes("Records and groups of pykraft cluster")
 

@@ -6,9 +6,9 @@ from typing import Annotated, Any, Final, TypedDict
 
 import msgspec
 
-from pykraft.log_tools.changes import Change
 from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
-from pykraft.testing.replay_handle import WAIT_TIMEOUT_S, Replay
+from pykraft.testing.replays.replay_handle import WAIT_TIMEOUT_S, Replay
+from pykraft.toolkit.log.timeline.changes import Change
 
 REPLAY: Final = Routes("Replay of pykraft log serve")
 

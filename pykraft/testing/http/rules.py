@@ -20,7 +20,7 @@ from pykraft.faults.rule import Rule
 from pykraft.faults.zookeeper import OPS
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.http import HttpError
-from pykraft.testing.handle import Handle
+from pykraft.testing.controllers.handle import Handle
 from pykraft.testing.http import responses
 from pykraft.testing.http.lists import Waiting, filters, polled, until
 from pykraft.testing.http.responses import Json

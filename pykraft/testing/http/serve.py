@@ -17,9 +17,9 @@ from pykraft.server.diagnostics import run_diagnostic
 from pykraft.server.events import Emit, with_ready
 from pykraft.server.http import HttpServer
 from pykraft.server.network.listener import bind
-from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controllers.controller_handle import Controller
+from pykraft.testing.controllers.handle import Handle
 from pykraft.testing.errors import ControllerError
-from pykraft.testing.handle import Handle
 from pykraft.testing.http.controllers import CONTROLLERS, MIGRATION
 from pykraft.testing.http.observations import OBSERVATIONS
 from pykraft.testing.http.openapi import document

@@ -6,7 +6,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta
 
-from pykraft.testing.handle import Handle
+from pykraft.testing.controllers.handle import Handle
 from pykraft.testing.http import responses
 from pykraft.testing.http.routes import Arguments, Int32, Routes, about
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import msgspec
 
-from pykraft.migration_tools.orchestrator.leaderships import ELECTION_ZNODE
+from pykraft.toolkit.migration.orchestrator.actions.leaderships import ELECTION_ZNODE
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.tree import Tree
 from pykraft.zookeeper.port import ANY_VERSION, Delete, SetData

@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pykraft.migration_tools.orchestrator.steps import Step
-from pykraft.migration_tools.orchestrator.waits import Reason, Wait
+from pykraft.toolkit.migration.orchestrator.decisions.steps import Step
+from pykraft.toolkit.migration.orchestrator.decisions.waits import Reason, Wait
 
 _START_CONTROLLERS: Final = "call controllers.start(), or remove the rules that keep the quorum from responding"
 _START_NODE: Final = "start it with broker(id).start() or controllers.start()"

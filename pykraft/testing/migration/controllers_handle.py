@@ -7,17 +7,17 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal, TypeAlias
 
+from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.mistakes import Explained
-from pykraft.log.meta_properties import read_meta_properties
-from pykraft.migration_tools.orchestrator.node_files import NodeFile
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.layout import kafka_settings
 from pykraft.testing.migration.nodes import edit_config
 from pykraft.testing.migration.real_nodes import START_TIMEOUT_S
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
+from pykraft.toolkit.migration.orchestrator.plans.node_files import NodeFile
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
 
 ControllerMode: TypeAlias = Literal["migration", "kraft"]
 _MODES: Final[Mapping[str, Mode]] = {"migration": Mode.MIGRATION, "kraft": Mode.KRAFT}

@@ -15,11 +15,8 @@ from pykraft.lab.cluster import Lab, ZooKeeperNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
 from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_started, wait_usable
-from pykraft.migration_tools.orchestrator.checks import MISSING_SETTLE_S
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.runner import Outcome
-from pykraft.migration_tools.orchestrator.steps import FINALIZED, ROLLBACK_GOAL, STAGES
-from pykraft.testing.controller_handle import Controller, thread_of
+from pykraft.testing.controllers.controller_handle import Controller, thread_of
+from pykraft.testing.controllers.quorum_handle import Quorum
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.controllers_handle import MigratingControllers
 from pykraft.testing.migration.injected_faults import InjectedFaults
@@ -30,7 +27,10 @@ from pykraft.testing.migration.processes import Processes
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
-from pykraft.testing.quorum_handle import Quorum
+from pykraft.toolkit.migration.orchestrator.decisions.steps import FINALIZED, ROLLBACK_GOAL, STAGES
+from pykraft.toolkit.migration.orchestrator.observation.checks import MISSING_SETTLE_S
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
+from pykraft.toolkit.migration.orchestrator.runner import Outcome
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 

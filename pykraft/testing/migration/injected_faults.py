@@ -12,15 +12,15 @@ from pykraft.faults.requests import RequestRule
 from pykraft.faults.rule import Rule
 from pykraft.faults.zookeeper import ZooKeeperRule
 from pykraft.journal.request import Request
-from pykraft.migration_tools.codes import Code
-from pykraft.migration_tools.links import Link
-from pykraft.migration_tools.orchestrator.following_gates import lag_problems
-from pykraft.migration_tools.orchestrator.state import ClusterState
-from pykraft.migration_tools.status import has_claimed_zookeeper
 from pykraft.protocol.api import ApiKey
-from pykraft.testing.controller_handle import thread_of
+from pykraft.testing.controllers.controller_handle import thread_of
 from pykraft.testing.migration.nodes import NodeGroup
 from pykraft.testing.migration.thread_controllers import ThreadControllers
+from pykraft.toolkit.migration.codes import Code
+from pykraft.toolkit.migration.orchestrator.decisions.following_gates import lag_problems
+from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState
+from pykraft.toolkit.migration.progress.links import Link
+from pykraft.toolkit.migration.progress.status import has_claimed_zookeeper
 
 _QUORUM_APIS: Final = (ApiKey.API_VERSIONS, ApiKey.DESCRIBE_QUORUM, ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.VOTE)
 """The APIs needed to elect a quorum leader and to read the metadata log from it."""

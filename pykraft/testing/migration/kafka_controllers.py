@@ -11,25 +11,25 @@ import trio
 from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected_to_leader
 from pykraft.common.blocking import run_blocking
 from pykraft.common.polling import poll
-from pykraft.controller.errors import ApiError
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.detached import detached
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.faults.errors import FaultError
 from pykraft.faults.migration import state_named
-from pykraft.image.detached import detached
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import EncodeError
 from pykraft.protocol.message import Message
 from pykraft.security.client import ClientSecurity
-from pykraft.testing import admin
-from pykraft.testing.controller_group import LEADER_TIMEOUT_S
+from pykraft.testing.controllers import admin
+from pykraft.testing.controllers.controller_group import LEADER_TIMEOUT_S
+from pykraft.testing.controllers.migration_control import MigrationControl
+from pykraft.testing.controllers.quorum_handle import Quorum
+from pykraft.testing.controllers.searches import ImageCondition
+from pykraft.testing.controllers.set_up_calls import SetUpCalls
 from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
 from pykraft.testing.migration.processes import Processes
 from pykraft.testing.migration.real_nodes import START_TIMEOUT_S
-from pykraft.testing.migration_control import MigrationControl
-from pykraft.testing.quorum_handle import Quorum
-from pykraft.testing.searches import ImageCondition
-from pykraft.testing.set_up_calls import SetUpCalls
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 
 RETRY_INTERVAL_S: Final = 0.1
 SILENT_VERSIONS: Final = ("3.6.0", "3.6.1")

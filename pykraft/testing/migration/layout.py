@@ -15,16 +15,16 @@ from pykraft.common.blocking import run_blocking
 from pykraft.common.documents import read_json
 from pykraft.config.properties import Properties, properties_text
 from pykraft.config.setting_text import setting_texts
-from pykraft.controller.known_keys import check_keys
-from pykraft.controller.secrets import HIDDEN
+from pykraft.core.controller.known_keys import check_keys
+from pykraft.core.controller.secrets import HIDDEN
+from pykraft.core.migration.zk_contents import PlainPasswords
 from pykraft.faults.errors import FaultError, check_count
 from pykraft.lab import jars, releases
 from pykraft.lab.errors import LabError
-from pykraft.migration.zk_contents import PlainPasswords
-from pykraft.migration_tools.preflight import Survey, check_zookeeper
-from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, SECRET, ZOOKEEPER_CONNECT
-from pykraft.testing.cluster_topics import check_topics
+from pykraft.testing.clusters.cluster_topics import check_topics
 from pykraft.testing.migration.local_copy import LocalCopy, default_files
+from pykraft.toolkit.migration.preflight.tree import Survey, check_zookeeper
+from pykraft.toolkit.migration.settings.setting_readers import IBP, MIGRATION_FLAG, SECRET, ZOOKEEPER_CONNECT
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.dump import load_tree, tree_from_json
 from pykraft.zookeeper.fake.server import FakeZooKeeper

@@ -14,24 +14,24 @@ from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.wording import some
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration_tools.codes import Code
-from pykraft.migration_tools.findings import Finding
-from pykraft.migration_tools.orchestrator import checks
-from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
-from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
-from pykraft.migration_tools.orchestrator.steps import Action, Step
-from pykraft.migration_tools.orchestrator.waits import Reason, Wait
-from pykraft.migration_tools.status import StatusFacts
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.testing.controllers.zookeeper_access import connected
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.advice import step_for_test
 from pykraft.testing.migration.injected_faults import InjectedFaults
 from pykraft.testing.migration.nodes import LocalNodes
 from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.testing.migration.voter_logs import most_advanced_image
-from pykraft.testing.zookeeper_access import connected
+from pykraft.toolkit.migration.codes import Code
+from pykraft.toolkit.migration.findings import Finding
+from pykraft.toolkit.migration.orchestrator.behaviour_check import Occasion
+from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
+from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, NodeState
+from pykraft.toolkit.migration.orchestrator.decisions.steps import Action, Step
+from pykraft.toolkit.migration.orchestrator.decisions.waits import Reason, Wait
+from pykraft.toolkit.migration.orchestrator.observation import checks
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
+from pykraft.toolkit.migration.progress.status import StatusFacts
 from pykraft.zookeeper.port import ZooKeeperPort
 
 STOPPED_BROKER_TIMEOUT_S: Final = 5.0

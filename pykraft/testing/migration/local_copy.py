@@ -18,15 +18,15 @@ from typing import Final
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.properties import Properties, properties_text
-from pykraft.controller.secrets import HIDDEN
-from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
+from pykraft.core.controller.secrets import HIDDEN
+from pykraft.core.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
+from pykraft.core.migration.zk_contents import is_password_config
 from pykraft.lab.configs import CLEANER_BUFFER_BYTES
 from pykraft.lab.ports import HOST
-from pykraft.migration.zk_contents import is_password_config
-from pykraft.migration_tools.logins import ANONYMOUS
-from pykraft.migration_tools.orchestrator.node_properties import Kind
-from pykraft.migration_tools.preflight import SurveyedCluster
-from pykraft.migration_tools.setting_readers import (
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
+from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
+from pykraft.toolkit.migration.settings.logins import ANONYMOUS
+from pykraft.toolkit.migration.settings.setting_readers import (
     ACL_AUTHORIZER,
     AUTHORIZER,
     CONTROL_PLANE_LISTENER,

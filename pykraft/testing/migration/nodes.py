@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import LATIN_1, Properties
 from pykraft.lab.ports import HOST
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, mode_of, parse
-from pykraft.migration_tools.orchestrator.plan import Controllers, Nodes, Plan
-from pykraft.testing.zookeeper_access import ZooKeeper
+from pykraft.testing.controllers.zookeeper_access import ZooKeeper
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, mode_of, parse
+from pykraft.toolkit.migration.orchestrator.plans.plan import Controllers, Nodes, Plan
 
 
 class NodeGroup(Protocol):

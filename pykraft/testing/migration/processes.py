@@ -13,10 +13,10 @@ from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import Znode, read_tree
 from pykraft.lab.readiness import STARTED
-from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.testing.migration.nodes import read_config
 from pykraft.testing.migration.ports import Ports
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode, mode_of
 from pykraft.zookeeper import paths
 
 FILE_NAME: Final = "server.properties"

@@ -11,20 +11,20 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.config.properties import LATIN_1, Properties
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab import releases
 from pykraft.lab.cluster import BROKER_HEAP_MB, Lab, Node, PykraftNode
 from pykraft.lab.configs import Config, properties_text
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import EventProcess, Process
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.migration_tools.orchestrator.node_properties import Kind, parse
-from pykraft.migration_tools.setting_readers import AUTHORIZER, IBP
 from pykraft.testing.migration.local_copy import LocalCopy, log_directories, protocol_version
 from pykraft.testing.migration.nodes import LocalNodes, edit_config, local_plan, read_config
 from pykraft.testing.migration.ports import Ports
 from pykraft.testing.migration.processes import FILE_NAME, Processes
 from pykraft.testing.real_kafka import require_kafka
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, parse
+from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER, IBP
 
 START_TIMEOUT_S: Final = 120.0
 CLIENT_FILE: Final = "client.properties"

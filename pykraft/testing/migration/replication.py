@@ -18,19 +18,19 @@ from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.broker.replication.isr import isr_expansions
 from pykraft.common.polling import poll
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.lab import jars, releases
-from pykraft.migration_tools.orchestrator.following_check import FollowingCheck
-from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker
 from pykraft.protocol.uuids import Uuid
-from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controllers.controller_handle import Controller
+from pykraft.testing.controllers.handle import read_in_thread
 from pykraft.testing.errors import ControllerError
-from pykraft.testing.handle import read_in_thread
 from pykraft.testing.migration.simulated_leaders import CHECK_INTERVAL_S, SimulatedLeader, replicas_in_image
 from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
 from pykraft.testing.migration.zookeeper_controller import Work, ZooKeeperController
+from pykraft.toolkit.migration.orchestrator.following_check import FollowingCheck
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode, mode_of
 from pykraft.zookeeper.fake.tree import Tree
 
 CATCH_UP_S_MAX: Final = 2.0

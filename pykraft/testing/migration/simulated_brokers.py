@@ -12,13 +12,13 @@ from pykraft.broker.broker import SimulatedBroker, join, running, server_of
 from pykraft.common.address import HostPort
 from pykraft.common.polling import poll
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses, mode_of
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.admin_requests.service import AdminServices
 from pykraft.testing.migration.nodes import read_config
 from pykraft.testing.migration.replication import Leader, Replication
 from pykraft.testing.migration.zookeeper_sessions import RACK, ZooKeeperSessions
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode, controller_addresses, mode_of
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 

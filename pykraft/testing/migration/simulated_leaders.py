@@ -18,8 +18,8 @@ from pykraft.broker.controller_client.channel import CONNECTION_ERRORS
 from pykraft.broker.replication.isr import alter_partition_request
 from pykraft.broker.replication.replica_reports import ISR_CHANGES_MAX, RETRY_BACKOFF_S
 from pykraft.broker.server import BrokerServer
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration, TopicPartition
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import PartitionRegistration, TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState
 from pykraft.protocol.uuids import Uuid

@@ -8,19 +8,19 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from pykraft.config.properties import LATIN_1
-from pykraft.controller.known_keys import check_keys
+from pykraft.core.controller.known_keys import check_keys
+from pykraft.core.image.metadata_version import LATEST_PRODUCTION, metadata_version_from_text
 from pykraft.faults.errors import FaultError
-from pykraft.image.metadata_version import LATEST_PRODUCTION, metadata_version_from_text
-from pykraft.migration_tools.orchestrator.node_properties import Kind
-from pykraft.migration_tools.preflight import SurveyedCluster
-from pykraft.migration_tools.setting_readers import IBP
-from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.migration.local_copy import LocalCopy, default_files, is_replaced, protocol_version
 from pykraft.testing.migration.nodes import LocalNodes, edit_config, local_plan, read_config
 from pykraft.testing.migration.ports import Ports
 from pykraft.testing.migration.replication import FromImage, Leader, Replication
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers, cluster_id_in
 from pykraft.testing.migration.thread_controllers import ThreadControllers
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
+from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
+from pykraft.toolkit.migration.settings.setting_readers import IBP
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 ZOOKEEPER: Final = "in-memory:2181"

@@ -8,9 +8,9 @@ from typing import Final
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration_tools.orchestrator.broker_views import BrokerView, PartitionKey, PartitionView
-from pykraft.migration_tools.orchestrator.following_check import LagLimits
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.toolkit.migration.orchestrator.following_check import LagLimits
+from pykraft.toolkit.migration.orchestrator.observation.broker_views import BrokerView, PartitionKey, PartitionView
 
 LIMITS: Final = LagLimits(in_flight_s=0, cut_off_s=1, starting_s=3, beyond_doubt_s=5)
 

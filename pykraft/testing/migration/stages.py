@@ -12,24 +12,24 @@ import trio
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.blocking import run_blocking
 from pykraft.common.polling import async_poll
-from pykraft.image.model import ZkMigrationState
-from pykraft.migration.operations import ZkOperation
-from pykraft.migration_tools.leaders_log import LeadersLog
-from pykraft.migration_tools.orchestrator import checks
-from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
-from pykraft.migration_tools.orchestrator.executor import Executor
-from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses
-from pykraft.migration_tools.orchestrator.progress import Reporter
-from pykraft.migration_tools.orchestrator.runner import Approver, Runner, RunResult, approve_all
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, not_registered
-from pykraft.migration_tools.orchestrator.steps import GOALS
-from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts
-from pykraft.migration_tools.tasks import background_tasks
-from pykraft.migration_tools.zk_survey import registration_facts
+from pykraft.core.image.model import ZkMigrationState
+from pykraft.core.migration.operations import ZkOperation
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.advice import reason_for_test
 from pykraft.testing.migration.local_cluster import LocalCluster
 from pykraft.testing.migration.nodes import LocalNodes
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
+from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
+from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, NodeState, not_registered
+from pykraft.toolkit.migration.orchestrator.decisions.steps import GOALS
+from pykraft.toolkit.migration.orchestrator.executor import Executor
+from pykraft.toolkit.migration.orchestrator.observation import checks
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode, controller_addresses
+from pykraft.toolkit.migration.orchestrator.progress import Reporter
+from pykraft.toolkit.migration.orchestrator.runner import Approver, Runner, RunResult, approve_all
+from pykraft.toolkit.migration.progress.status_facts import BROKER_TIMEOUT_S, status_facts
+from pykraft.toolkit.migration.progress.zk_survey import registration_facts
+from pykraft.toolkit.migration.tasks import background_tasks
 
 T = TypeVar("T")
 WATCH_INTERVAL_S: Final = 0.1

@@ -9,23 +9,23 @@ from pathlib import Path
 from typing import Any, Final
 
 from pykraft.config.errors import ConfigError
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.known_keys import KNOWN
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.known_keys import KNOWN
+from pykraft.core.image.metadata_version import LATEST_PRODUCTION, MetadataVersion
 from pykraft.faults.rule import Rule, Rules
-from pykraft.image.metadata_version import LATEST_PRODUCTION, MetadataVersion
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, mode_of
-from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, without_listener
 from pykraft.server.settings import NodeSettings
-from pykraft.testing.controller_handle import Controller, thread_of
-from pykraft.testing.controller_thread import ControllerThread
-from pykraft.testing.handle import group_of
-from pykraft.testing.history import QuorumFeed
+from pykraft.testing.controllers.controller_handle import Controller, thread_of
+from pykraft.testing.controllers.controller_thread import ControllerThread
+from pykraft.testing.controllers.handle import group_of
+from pykraft.testing.controllers.history import QuorumFeed
+from pykraft.testing.controllers.quorum_handle import Quorum
+from pykraft.testing.controllers.start import node_of, started
+from pykraft.testing.controllers.state import STOPPED
+from pykraft.testing.controllers.zookeeper_access import ZooKeeper
 from pykraft.testing.migration.nodes import read_config
 from pykraft.testing.migration.ports import Ports
-from pykraft.testing.quorum_handle import Quorum
-from pykraft.testing.start import node_of, started
-from pykraft.testing.state import STOPPED
-from pykraft.testing.zookeeper_access import ZooKeeper
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, mode_of
+from pykraft.toolkit.migration.settings.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, without_listener
 
 _SET_BY_ARGUMENT: Final = frozenset(
     {

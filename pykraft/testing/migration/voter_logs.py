@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ZkMigrationState
 from pykraft.errors import PykraftError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ZkMigrationState
-from pykraft.log_tools.recorded import open_log
-from pykraft.migration_tools.orchestrator.waits import listed
 from pykraft.testing.errors import ControllerError
+from pykraft.toolkit.log.recorded import open_log
+from pykraft.toolkit.migration.orchestrator.decisions.waits import listed
 
 
 def most_advanced_image(directories: Mapping[int, Path], written_offset: int) -> MetadataImage:

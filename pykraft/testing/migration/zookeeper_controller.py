@@ -20,8 +20,8 @@ from pykraft.broker.metadata.zk_replica_rules import PartitionName
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.values import is_enabled
-from pykraft.image.model import NO_LEADER
-from pykraft.migration.propagator import (
+from pykraft.core.image.model import NO_LEADER
+from pykraft.core.migration.propagator import (
     LEADER_AND_ISR_VERSION,
     LEADER_DURING_DELETE,
     STOP_REPLICA_VERSION,

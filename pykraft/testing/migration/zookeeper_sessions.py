@@ -9,10 +9,10 @@ from dataclasses import replace
 from typing import Final
 
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.migration_tools.setting_readers import AUTHORIZER
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataEndpoint
 from pykraft.testing.migration.replication import Replication
 from pykraft.testing.migration.zookeeper_controller import Work
+from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acl_znodes import ResourceType
 from pykraft.zookeeper.acls import WORLD_ALL

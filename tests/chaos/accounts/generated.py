@@ -28,11 +28,11 @@ from pykraft.chaos.schedule import Schedule, Step
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
 from pykraft.testing import ChaosReport, cluster
-from pykraft.testing.chaos.application import Application
-from pykraft.testing.chaos.input_template import InputTemplate
-from pykraft.testing.chaos.options import ChaosOptions
-from pykraft.testing.client_report import client_report
-from pykraft.testing.cluster_handle import described_groups, faults_of
+from pykraft.testing.clusters.chaos.application import Application
+from pykraft.testing.clusters.chaos.input_template import InputTemplate
+from pykraft.testing.clusters.chaos.options import ChaosOptions
+from pykraft.testing.clusters.cluster_handle import described_groups, faults_of
+from pykraft.testing.plugin.client_report import client_report
 
 HERE = Path(__file__).parent
 AT_ONCE = min(8, 2 * (os.cpu_count() or 1))

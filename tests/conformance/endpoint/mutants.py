@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from pykraft.broker.network.dispatch import Dispatcher
 from pykraft.broker.storage.record_batch import split_batches, with_crc
-from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.core.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.protocol.frame import decode_request, encode_request

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pykraft.conformance.endpoint.messages import fields_of, values
+from pykraft.core.log.batch import COMPRESSION_MASK, HEADER_SIZE, read_header
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
-from pykraft.log.batch import COMPRESSION_MASK, HEADER_SIZE, read_header
 from pykraft.protocol.api import api_name
 from pykraft.protocol.frame import decode_request_header
 from pykraft.testing import cluster

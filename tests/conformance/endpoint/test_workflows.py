@@ -16,7 +16,7 @@ from pykraft.conformance.endpoint.generator.themes import THEMES
 from pykraft.conformance.endpoint.generator.workflows import groups, records, topics, transactions
 from pykraft.conformance.endpoint.messages import message
 from pykraft.conformance.endpoint.trees import FieldDifference
-from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.core.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.testing import cluster

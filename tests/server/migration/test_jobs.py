@@ -5,18 +5,18 @@ from random import Random
 import pytest
 import trio
 
-from pykraft.controller.errors import ApiError
-from pykraft.controller.migration_differences import DifferencePolicy
-from pykraft.migration.effects import Reconcile
-from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.migration_differences import DifferencePolicy
+from pykraft.core.migration.effects import Reconcile
+from pykraft.core.migration.zk_contents import PlainPasswords
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
 from pykraft.server.migration.jobs import copy_metadata, read_ahead, reconcile
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ConnectionLossError
-from tests.migration.migrating_controller import migrating_controller
-from tests.migration.small_tree import zookeeper
+from tests.core.migration.migrating_controller import migrating_controller
+from tests.core.migration.small_tree import zookeeper
 
 
 async def fail_copy(controller, before_failure):

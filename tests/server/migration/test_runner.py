@@ -5,11 +5,11 @@ from contextlib import nullcontext
 import pytest
 import trio
 
-from pykraft.controller.errors import ApiError
-from pykraft.controller.migration_differences import Difference, ReproducedError
-from pykraft.migration import refused_logs
-from pykraft.migration.events import LeaderChanged
-from pykraft.migration.operations import UnrepairableError
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.migration_differences import Difference, ReproducedError
+from pykraft.core.migration import refused_logs
+from pykraft.core.migration.events import LeaderChanged
+from pykraft.core.migration.operations import UnrepairableError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
@@ -24,9 +24,9 @@ from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from pykraft.zookeeper.ops import set_data
 from pykraft.zookeeper.port import ANY_VERSION
 from pykraft.zookeeper.znodes import ZnodeError
-from tests.migration.migrating_controller import NODE_ID, make, migrating_controller
-from tests.migration.small_tree import GROWN, OLD, zookeeper
-from tests.migration.zk_sides import BROKER, config
+from tests.core.migration.migrating_controller import NODE_ID, make, migrating_controller
+from tests.core.migration.small_tree import GROWN, OLD, zookeeper
+from tests.core.migration.zk_sides import BROKER, config
 
 SHRINK = PartitionChangeRecord(topic_id=OLD, partition_id=0, isr=[0])
 SET = config(BROKER, "0", "k", "v")
@@ -207,7 +207,7 @@ async def test_zookeeper_is_written_although_sending_to_brokers_fails(autojump_c
 async def test_an_exception_while_planning_zookeeper_writes_is_logged_and_triggers_a_reconcile(
     autojump_clock, c, monkeypatch
 ):
-    monkeypatch.setattr("pykraft.migration.zk_planner.ZkPlanner.delta", lambda *_: 1 / 0)
+    monkeypatch.setattr("pykraft.core.migration.zk_planner.ZkPlanner.delta", lambda *_: 1 / 0)
     await c.write(SHRINK)
     await c.until_written()
     assert await c.differences() == []

@@ -6,13 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 import pytest
 
-from pykraft.log_tools import image_json
 from pykraft.server.http import HttpError
 from pykraft.testing import controller, simulated_brokers
-from pykraft.testing.controller_thread import NodeThread
+from pykraft.testing.controllers.controller_thread import NodeThread
 from pykraft.testing.http import observations, responses
 from pykraft.testing.http.lists import INSTEAD_SHOWN_MAX, filters
 from pykraft.testing.http.routes import Arguments
+from pykraft.toolkit.log.records import image_json
 from tests.support.waiting import until
 from tests.support.work import calls_by_thread
 

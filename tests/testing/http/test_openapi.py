@@ -16,10 +16,10 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.internal.conjecture import providers
 from jsonschema import Draft202012Validator
 
+from pykraft.testing.controllers.quorum_handle import Quorum
 from pykraft.testing.http.openapi import document
 from pykraft.testing.http.rules import RULES
 from pykraft.testing.http.serve import all_tables
-from pykraft.testing.quorum_handle import Quorum
 from tests.support.profile import MANY_EXAMPLES, NIGHTLY
 from tests.testing.http.process import remote
 

@@ -10,10 +10,10 @@ import trio
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.client.control import ControlRequestError, send
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.server.http import HttpServer
 from pykraft.server.settings import NodeSettings
-from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.http.serve import ControlSettings, serve_handle
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.faults.migrating_cluster import fake_zookeeper

@@ -6,7 +6,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from pykraft.controller.migration_differences import Difference
+from pykraft.core.controller.migration_differences import Difference
 
 USERS_TESTS = """
 import pytest

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from pykraft.migration.propagator import RequestType, is_deletion
+from pykraft.core.migration.propagator import RequestType, is_deletion
 from tests.support import waiting
 
 TIMEOUT_S = 60

@@ -5,9 +5,9 @@ import shutil
 import pytest
 
 from pykraft.client.quorum import NodeRequestError
-from pykraft.migration_tools.orchestrator.broker_views import BrokerView
 from pykraft.testing import WaitTimeoutError
 from pykraft.testing.migration.simulated_views import SimulatedViews
+from pykraft.toolkit.migration.orchestrator.observation.broker_views import BrokerView
 
 pytestmark = [
     pytest.mark.integration,

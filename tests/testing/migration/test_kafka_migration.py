@@ -17,8 +17,8 @@ from pykraft.testing import (
     kafka_cluster,
     kafka_migration,
 )
-from pykraft.testing.controller_handle import Controller
-from pykraft.testing.start import node_of
+from pykraft.testing.controllers.controller_handle import Controller
+from pykraft.testing.controllers.start import node_of
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.support.waiting import until

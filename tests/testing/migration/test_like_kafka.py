@@ -9,14 +9,14 @@ import textwrap
 
 import pytest
 
-from pykraft.cli.controller_quorum import quorum_of
-from pykraft.cli.controller_settings import configure
+from pykraft.cli.controller.quorum import quorum_of
+from pykraft.cli.controller.settings import configure
 from pykraft.cli.main import parse
-from pykraft.controller.migration_differences import DifferencePolicy
-from pykraft.migration.operations import repair
+from pykraft.core.controller.migration_differences import DifferencePolicy
+from pykraft.core.migration.operations import repair
 from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
 from pykraft.testing import avoided_problems, kafka_migration, quorum
-from pykraft.testing.handle import group_of
+from pykraft.testing.controllers.handle import group_of
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ, WORLD_ALL
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData

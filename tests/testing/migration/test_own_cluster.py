@@ -9,7 +9,7 @@ from pykraft.errors import PykraftError
 from pykraft.lab import jars
 from pykraft.lab.errors import LabError
 from pykraft.testing import FaultError, kafka_migration
-from pykraft.testing.handle import group_of
+from pykraft.testing.controllers.handle import group_of
 from pykraft.zookeeper.dump import ZnodeDump, tree_from_json, tree_to_json
 from tests.testing.migration.twins import TIMEOUT_S, reaches
 

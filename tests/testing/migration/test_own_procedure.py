@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from pykraft.migration import claim_record
+from pykraft.core.migration import claim_record
 from pykraft.testing import FaultError, SimulatedBrokerError, kafka_migration, small_zookeeper
 from tests.testing.migration import procedures
 from tests.testing.migration.twins import TIMEOUT_S

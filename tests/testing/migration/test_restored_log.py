@@ -6,12 +6,10 @@ import shutil
 import pytest
 
 from pykraft import open_log
-from pykraft.log.batch import encode_batch
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.migration import claim_record, refused_logs
-from tests.log_tools.disks import write_replica
-from tests.log_tools.recovery_operator import output_of
+from pykraft.core.log.batch import encode_batch
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.migration import claim_record, refused_logs
 from tests.support.waiting import until
 from tests.testing.migration.backups import (
     accept_the_loss,
@@ -24,6 +22,8 @@ from tests.testing.migration.backups import (
     start_and_see_the_refusal,
 )
 from tests.testing.migration.twins import TIMEOUT_S
+from tests.toolkit.log.disks import write_replica
+from tests.toolkit.log.recovery_operator import output_of
 
 FREQUENT_SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "1000"}
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pykraft.migration.propagator import RequestType
+from pykraft.core.migration.propagator import RequestType
 
 TIMEOUT_S = 30
 

@@ -6,16 +6,16 @@ from random import Random
 import pytest
 
 from pykraft import testing
-from pykraft.migration.passwords import GCM_ALGORITHM, EncryptingPasswordEncoder, SecretForm
+from pykraft.core.migration.passwords import GCM_ALGORITHM, EncryptingPasswordEncoder, SecretForm
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.transport import BlockingConnection
-from tests.log_tools.samples import DATA
 from tests.support.in_process import in_memory_zookeeper, run
 from tests.support.proxies import open_directly
 from tests.support.waiting import until
+from tests.toolkit.log.samples import DATA
 
 pytestmark = pytest.mark.integration
 

@@ -8,15 +8,15 @@ import pytest
 import trio
 
 from pykraft.cli.main import main
-from pykraft.log.metadata_log import MetadataLog
-from pykraft.migration import claim_record, refused_logs
-from pykraft.migration.states import EMPTY
-from pykraft.migration_tools import zk_survey
-from pykraft.migration_tools.leaders_log import LeadersLog
-from pykraft.migration_tools.orchestrator import checks
-from pykraft.migration_tools.status import has_older_log
-from pykraft.migration_tools.status_facts import status_facts
+from pykraft.core.log.metadata_log import MetadataLog
+from pykraft.core.migration import claim_record, refused_logs
+from pykraft.core.migration.states import EMPTY
 from pykraft.testing import WaitTimeoutError
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
+from pykraft.toolkit.migration.orchestrator.observation import checks
+from pykraft.toolkit.migration.progress import zk_survey
+from pykraft.toolkit.migration.progress.status import has_older_log
+from pykraft.toolkit.migration.progress.status_facts import status_facts
 from pykraft.zookeeper.errors import ConnectTimeoutError
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.support.waiting import until
@@ -168,7 +168,7 @@ def test_status_reports_a_previously_refused_log_as_outdated_even_after_a_snapsh
         code, printed = command("status")
         return code, "older-log" in printed
 
-    monkeypatch.setattr("pykraft.migration_tools.status_facts.READ_AGAIN_AFTER_S", 0)
+    monkeypatch.setattr("pykraft.toolkit.migration.progress.status_facts.READ_AGAIN_AFTER_S", 0)
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)

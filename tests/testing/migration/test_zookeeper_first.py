@@ -6,7 +6,7 @@ Kafka's controller writes to ZooKeeper first, so that a broker finds a new topic
 import pytest
 
 from pykraft import testing
-from pykraft.migration.propagator import RequestType
+from pykraft.core.migration.propagator import RequestType
 from tests.support.waiting import until
 
 TIMEOUT_S = 60
@@ -130,7 +130,7 @@ def test_a_restarted_broker_gets_all_topics_in_a_full_and_then_an_incremental_up
 
 
 def test_changes_during_a_short_rejection_do_not_lengthen_the_backoff(m, monkeypatch):
-    monkeypatch.setattr("pykraft.migration.driver.POLL_BACKOFF_MAX_MS", 100 * TIMEOUT_S * 1000)
+    monkeypatch.setattr("pykraft.core.migration.driver.POLL_BACKOFF_MAX_MS", 100 * TIMEOUT_S * 1000)
     c = m.controller
     rule = c.on_zookeeper("multi", error="NoAuth", times=None)
     for number in range(15):
@@ -141,7 +141,7 @@ def test_changes_during_a_short_rejection_do_not_lengthen_the_backoff(m, monkeyp
 
 
 def test_changes_during_a_rejected_sync_do_not_lengthen_the_backoff(m, monkeypatch):
-    monkeypatch.setattr("pykraft.migration.driver.POLL_BACKOFF_MAX_MS", 100 * TIMEOUT_S * 1000)
+    monkeypatch.setattr("pykraft.core.migration.driver.POLL_BACKOFF_MAX_MS", 100 * TIMEOUT_S * 1000)
     c = m.controller
     rule = c.on_zookeeper("set", "/config/topics/orders", error="NoAuth", times=None)
     c.alter_configs({"retention.ms": 777}, topic="orders")

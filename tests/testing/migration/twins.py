@@ -8,7 +8,8 @@ from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
-from pykraft.testing import WaitTimeoutError, admin
+from pykraft.testing import WaitTimeoutError
+from pykraft.testing.controllers import admin
 from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths
 

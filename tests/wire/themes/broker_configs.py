@@ -2,8 +2,8 @@
 
 from pykraft.config.values import ConfigType
 from pykraft.conformance.endpoint.messages import message
-from pykraft.controller.configs.release_definitions import UpdateMode, broker_definitions
-from pykraft.controller.releases import RELEASES
+from pykraft.core.controller.configs.release_definitions import UpdateMode, broker_definitions
+from pykraft.core.controller.releases import RELEASES
 from pykraft.protocol.api import ApiKey as K
 from tests.wire.episodes import Recorder
 from tests.wire.themes import Theme

@@ -11,8 +11,8 @@ from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.groups.consumer.assignors import ASSIGNORS
 from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
 from pykraft.conformance.endpoint.generator.episodes import STATE
-from pykraft.controller.releases import Release
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.layout import layout

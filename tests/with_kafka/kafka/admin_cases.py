@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from pykraft.controller.errors import RECORDS_PER_USER_OPERATION_MAX
+from pykraft.core.controller.errors import RECORDS_PER_USER_OPERATION_MAX
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.protocol.messages.alter_client_quotas_request import (

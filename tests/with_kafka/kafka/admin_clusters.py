@@ -10,7 +10,7 @@ from difflib import SequenceMatcher
 from pathlib import Path
 from typing import Final
 
-from pykraft.controller import releases
+from pykraft.core.controller import releases
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.protocol.api import ApiKey, release_apis

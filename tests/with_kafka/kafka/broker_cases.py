@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
-from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.core.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData

@@ -18,23 +18,23 @@ from kazoo.client import KazooClient
 
 from pykraft.client.quorum import NodeRequestError, connected
 from pykraft.config.properties import Properties, properties_text
-from pykraft.image.model import ResourceType
+from pykraft.core.image.model import ResourceType
 from pykraft.lab import tools
 from pykraft.lab.cluster import Node
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
 from pykraft.lab.security import Security
-from pykraft.migration_tools.orchestrator.plan import read_plan
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
 from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQuotasResponseData
 from pykraft.protocol.messages.incremental_alter_configs_response import IncrementalAlterConfigsResponseData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
-from tests.migration_tools.blueprints import BROKERS, CONTROLLER, NAMED_BROKER, TOPIC, Places
+from pykraft.toolkit.migration.orchestrator.plans.plan import read_plan
 from tests.support import waiting
 from tests.support.admin_calls import call_controller
+from tests.toolkit.migration.blueprints import BROKERS, CONTROLLER, NAMED_BROKER, TOPIC, Places
 
 DEADLINE_S = 150.0
 ELECTION_S = 4.0

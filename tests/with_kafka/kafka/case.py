@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
 
-from pykraft.controller.releases import DEFAULT_RELEASE
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.releases import DEFAULT_RELEASE
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
-from pykraft.controller.errors import DEFAULT_MESSAGES
+from pykraft.core.controller.errors import DEFAULT_MESSAGES
 from pykraft.protocol.errors import ErrorCode
 
 LEFT_OUT: Final = frozenset(

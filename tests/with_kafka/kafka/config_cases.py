@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from pykraft.controller.configs.topic_definitions import topic_configs
-from pykraft.controller.releases import DEFAULT_RELEASE
+from pykraft.core.controller.configs.topic_definitions import topic_configs
+from pykraft.core.controller.releases import DEFAULT_RELEASE
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import alter_configs_request as legacy
 from pykraft.protocol.messages import incremental_alter_configs_request as incremental

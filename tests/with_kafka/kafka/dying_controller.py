@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from pykraft.cli.main import main
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.core.log.metadata_log import MetadataLog
 from pykraft.server.events import EventWriter
 
 COPYING = "COPYING"

@@ -11,10 +11,10 @@ from pykraft.lab import jars
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
-from pykraft.migration_tools.setting_readers import AUTHORIZER, IBP, MIGRATION_FLAG, STANDARD_AUTHORIZER
 from pykraft.testing.migration.nodes import edit_config
 from pykraft.testing.migration.real_nodes import RealNodes
 from pykraft.testing.migration.stages import Stages
+from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER, IBP, MIGRATION_FLAG, STANDARD_AUTHORIZER
 from tests.lab.helpers import require_whole
 from tests.support import operating
 

@@ -11,9 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.log.batch import iter_batches
-from pykraft.log_tools.image_json import image_to_json
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.log.batch import iter_batches
 from pykraft.protocol.jsonconv import to_json
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -23,6 +22,7 @@ from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.register_controller_record import RegisterControllerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import uuid_to_text
+from pykraft.toolkit.log.records.image_json import image_to_json
 from tests.with_kafka.kafka.comparison import comparable, key_text
 
 SEGMENT: Final = Path("data", "__cluster_metadata-0", "00000000000000000000.log")

@@ -13,7 +13,7 @@ from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
-from pykraft.migration_tools.orchestrator.plan import read_plan
+from pykraft.toolkit.migration.orchestrator.plans.plan import read_plan
 
 CONTROLLER_ID = 3000
 START_TIMEOUT_S = 180.0

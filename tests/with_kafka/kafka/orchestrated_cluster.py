@@ -18,8 +18,8 @@ from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
 from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
-from pykraft.migration_tools.orchestrator.znodes import report_path
 from pykraft.testing.migration.real_nodes import RealNodes
+from pykraft.toolkit.migration.orchestrator.coordination.znodes import report_path
 from tests.support import operating, waiting
 from tests.support.admin_calls import call_controller
 from tests.support.command import PYKRAFT

@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import PartitionRegistration
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import PartitionRegistration
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node
 from pykraft.protocol import api
@@ -20,7 +20,7 @@ TOPIC = "orders"
 LEVELS = {version: Release.from_text(jars.release(version)).metadata_versions[-1] for version in api.releases()}
 """The highest metadata.version of each release of Kafka."""
 NIGHTLY_ONLY = frozenset({"4.2.2", "4.3.2"})
-"""Further releases on which tests/log_tools/test_kafka_tools.py runs with PYKRAFT_PROFILE=nightly."""
+"""Further releases on which tests/toolkit/log/test_kafka_tools.py runs with PYKRAFT_PROFILE=nightly."""
 
 until = partial(waiting.until, deadline_s=DEADLINE_S)
 

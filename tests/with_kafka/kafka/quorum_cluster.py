@@ -14,7 +14,7 @@ import trio
 
 from pykraft.client.handover import ClusterFacts, read_facts
 from pykraft.client.quorum import NodeRequestError
-from pykraft.image.model import ZkMigrationState
+from pykraft.core.image.model import ZkMigrationState
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.lab.ports import HOST

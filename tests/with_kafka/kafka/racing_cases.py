@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.jsonconv import to_json

@@ -12,16 +12,16 @@ from pathlib import Path
 from string import Template
 
 from pykraft.broker.storage.record_batch import split_batches
+from pykraft.core.log.batch import read_header
 from pykraft.lab import jars, tools
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.lab.configs import properties_text
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
-from pykraft.log.batch import read_header
 from tests.client_libraries.raw_records import batch, fetch, list_offset, produce, values
-from tests.log_tools.plain_client import PlainClient, eventually
-from tests.log_tools.recovery_operator import output_of
+from tests.toolkit.log.plain_client import PlainClient, eventually
+from tests.toolkit.log.recovery_operator import output_of
 
 NODES = 1, 2, 3
 TOOLS = {

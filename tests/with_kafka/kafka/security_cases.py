@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
-from pykraft.controller.errors import RECORDS_PER_USER_OPERATION_MAX
+from pykraft.core.controller.errors import RECORDS_PER_USER_OPERATION_MAX
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.alter_user_scram_credentials_request import (
     AlterUserScramCredentialsRequestData,

@@ -15,15 +15,15 @@ import trio
 
 import pykraft
 from pykraft.client.quorum import NodeRequestError, connected_to_leader
+from pykraft.core.log.meta_properties import read_meta_properties
+from pykraft.core.raft.requests import add_raft_voter, describe_quorum
+from pykraft.core.raft.voter_set import ReplicaKey, VoterNode
 from pykraft.lab import jars, tools
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.lab.configs import properties_text
 from pykraft.lab.jvm import jvm_command
-from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.messages.add_raft_voter_response import AddRaftVoterResponseData
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
-from pykraft.raft.requests import add_raft_voter, describe_quorum
-from pykraft.raft.voter_set import ReplicaKey, VoterNode
 from tests.support.command import PYKRAFT
 from tests.support.waiting import until
 from tests.with_kafka.kafka.host_network import HostNetwork, run_isolated

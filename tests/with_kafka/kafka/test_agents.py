@@ -2,8 +2,8 @@
 
 from pykraft.cli.main import main
 from pykraft.lab.facts import read_tree
-from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.testing.migration.stages import Stages
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode
 from tests.lab.helpers import require_whole
 
 from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, orchestrated, start_agents

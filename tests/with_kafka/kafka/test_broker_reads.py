@@ -1,8 +1,8 @@
 """Measures which znodes a real ZooKeeper-mode broker reads to apply each kind of change.
 
-`pykraft/migration/held_changes.py` rests on this list: while ZooKeeper is down, a change with a read blocks the broker
-or its transaction coordinator. Broker 2 reaches ZooKeeper through a proxy that records its requests. The proxy drops
-the events of watches, so that the controller's requests are the only cause of a read.
+`pykraft/core/migration/held_changes.py` rests on this list: while ZooKeeper is down, a change with a read blocks the
+broker or its transaction coordinator. Broker 2 reaches ZooKeeper through a proxy that records its requests. The proxy
+drops the events of watches, so that the controller's requests are the only cause of a read.
 """
 
 import time

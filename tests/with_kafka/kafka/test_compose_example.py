@@ -16,13 +16,13 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from kazoo.client import KazooClient
 
+from pykraft.cli.container.environment import ROOT
 from pykraft.common.polling import poll
 from pykraft.lab import jars
 from pykraft.lab.cluster import BROKER_HEAP_MB
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import EventProcess, Process
-from pykraft.server.container.environment import ROOT
 from pykraft.zookeeper import paths
 from tests.docs.compose_file import BROKERS, SERVICES, mounted_files, start_order, volumes
 from tests.support.admin_calls import call_controller

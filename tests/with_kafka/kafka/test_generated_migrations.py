@@ -18,10 +18,10 @@ from pykraft.cli.main import main
 from pykraft.config.properties import Properties
 from pykraft.lab import prepare
 from pykraft.lab.cluster import Lab
-from tests.migration_tools.blueprints import BROKERS, CONTROLLER, OLD_CONTROLLERS, VERSIONS, generate
 from tests.support import operating
 from tests.support.profile import seeds
 from tests.support.waiting import until
+from tests.toolkit.migration.blueprints import BROKERS, CONTROLLER, OLD_CONTROLLERS, VERSIONS, generate
 
 from .built_cluster import BuiltCluster
 

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from pykraft.migration_tools.links import Link
+from pykraft.toolkit.migration.progress.links import Link
 from tests.security.kdc import MISSING, needs_kdc
 from tests.support.profile import seeds
 from tests.support.waiting import until

@@ -19,14 +19,14 @@ from typing import Any
 
 import pytest
 
+from pykraft.core.log.batch import ControlRecordType
+from pykraft.core.log.checkpoint import iter_checkpoint
 from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminError, AdminShell
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.facts import LogImage, differences, facts_of_tree, read_tree, zookeeper_client
 from pykraft.lab.ports import HOST, free_port
-from pykraft.log.batch import ControlRecordType
-from pykraft.log.checkpoint import iter_checkpoint
 from pykraft.protocol.messages import voters_record
 from pykraft.protocol.messages.voters_record import VotersRecord
 from tests.lab.helpers import WORKLOAD_RATE, require_whole

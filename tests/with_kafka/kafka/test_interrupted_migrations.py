@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 import pykraft.testing
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.migration.states import MigrationDriverState
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.cluster import Lab
 from pykraft.lab.ports import HOST, free_port
-from pykraft.migration.states import MigrationDriverState
 from tests.faults.migrating_cluster import MigratingCluster
 from tests.with_kafka.kafka.own_process import CONTROLLER_ID, until
 

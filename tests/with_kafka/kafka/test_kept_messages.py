@@ -13,9 +13,9 @@ from pykraft.lab.cluster import Lab
 from pykraft.testing import kafka_cluster
 from pykraft.testing.real_kafka import _format
 from tests.client_libraries.raw_records import batch, produce
-from tests.log_tools.advised_operator import follow_advice, partition
-from tests.log_tools.plain_client import DEADLINE_S, PlainClient, eventually
 from tests.support.command import started
+from tests.toolkit.log.advised_operator import follow_advice, partition
+from tests.toolkit.log.plain_client import DEADLINE_S, PlainClient, eventually
 
 pytestmark = pytest.mark.timeout(400)
 GUIDE = Path(__file__).parents[3] / "docs/replay.md"

@@ -11,7 +11,6 @@ from pykraft.client.quorum import connected
 from pykraft.common.polling import async_poll
 from pykraft.lab.cluster import Lab
 from pykraft.lab.ports import HOST, free_port
-from pykraft.migration_tools import zk_survey
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
@@ -19,6 +18,7 @@ from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import KRB5_FILE, LOGIN_FILE
 from pykraft.security.zookeeper import ZooKeeperSecurity
+from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.zookeeper.errors import AuthError
 from pykraft.zookeeper.port import ReadError
 from tests.security.kdc import REALM, needs_kdc, running_kdc, with_keytab

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import pykraft.testing
-from pykraft.image.model import PartitionRegistration
+from pykraft.core.image.model import PartitionRegistration
 from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.clients import Workload

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import pykraft.testing
-from pykraft.image.model import BrokerRegistration
+from pykraft.core.image.model import BrokerRegistration
 from pykraft.lab.admin import AdminError, AdminShell
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node

@@ -13,22 +13,22 @@ from typing import Any, Final
 import pytest
 
 import pykraft.testing
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.log.batch import iter_batches
 from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
-from pykraft.log.batch import iter_batches
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.testing import Controller
 from tests.lab.helpers import require_whole
-from tests.log_tools.recorder import kafkas_text
-from tests.log_tools.samples import dump_text
 from tests.support import waiting
 from tests.support.profile import chosen
+from tests.toolkit.log.recorder import kafkas_text
+from tests.toolkit.log.samples import dump_text
 from tests.with_kafka.kafka.own_process import LEVELS, start_broker
 
 V = MetadataVersion

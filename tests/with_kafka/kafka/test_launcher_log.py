@@ -2,7 +2,7 @@
 
 import pytest
 
-from pykraft.controller.log_lines import LogLine
+from pykraft.core.controller.log_lines import LogLine
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.launcher.jar import INTERPRETER_ENTRY, write_launcher

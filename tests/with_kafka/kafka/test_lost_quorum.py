@@ -18,7 +18,7 @@ from pykraft.lab import jars, tools
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
-from tests.log_tools.recovery_operator import paste
+from tests.toolkit.log.recovery_operator import paste
 from tests.with_kafka.kafka.quorum_cluster import DEADLINE_S, create_topic, facts_when, until
 
 pytestmark = pytest.mark.nightly

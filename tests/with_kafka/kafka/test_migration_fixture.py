@@ -12,7 +12,7 @@ from pykraft import testing
 from pykraft.lab.clients import Workload
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.testing import ControllerError, small_zookeeper
-from pykraft.testing.zookeeper_access import copy_tree
+from pykraft.testing.controllers.zookeeper_access import copy_tree
 from tests.lab.helpers import require_whole
 from tests.support.profile import chosen
 from tests.testing.migration import backups, procedures, twins

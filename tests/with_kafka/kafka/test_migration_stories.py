@@ -2,12 +2,12 @@
 
 import pytest
 
-from tests.migration.procedures import recording as procedures
-from tests.migration.procedures.controllers import start_host
-from tests.migration.procedures.generator import draw_story
-from tests.migration.procedures.mistakes import MISTAKES, ending
-from tests.migration.stories.comparison import compare
-from tests.migration.stories.recording import record, repeat
+from tests.core.migration.procedures import recording as procedures
+from tests.core.migration.procedures.controllers import start_host
+from tests.core.migration.procedures.generator import draw_story
+from tests.core.migration.procedures.mistakes import MISTAKES, ending
+from tests.core.migration.stories.comparison import compare
+from tests.core.migration.stories.recording import record, repeat
 from tests.support.profile import MANY_EXAMPLES, fixed_nightly_seeds, seeds
 
 RESTARTS_AFTER_A_DELETION = 60342676

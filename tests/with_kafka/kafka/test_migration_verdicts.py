@@ -8,8 +8,8 @@ from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_digest_acl
 from pykraft.cli.main import main
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.lab.facts import zookeeper_session
-from pykraft.migration_tools import status_facts
 from pykraft.testing import WaitTimeoutError, kafka_migration
+from pykraft.toolkit.migration.progress import status_facts
 from tests.support.waiting import until
 
 DEADLINE_S = 120

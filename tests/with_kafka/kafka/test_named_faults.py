@@ -10,10 +10,10 @@ from contextlib import ExitStack, suppress
 import pytest
 
 import pykraft
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.readiness import STARTED
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.messages.create_topics_request import (
     CreatableReplicaAssignment,
     CreatableTopic,

@@ -15,12 +15,12 @@ from pykraft.lab import jars
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
 from pykraft.lab.facts import read_tree
-from pykraft.migration_tools.behaviour.baseline import read_baseline
-from pykraft.migration_tools.orchestrator.behaviour_check import advertised_listeners
-from pykraft.migration_tools.orchestrator.failover import brokers_not_following
-from pykraft.migration_tools.orchestrator.state import ClusterState
-from pykraft.migration_tools.zk_survey import zookeeper
 from pykraft.security.client import ClientSecurity
+from pykraft.toolkit.migration.behaviour.baseline import read_baseline
+from pykraft.toolkit.migration.orchestrator.behaviour_check import advertised_listeners
+from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState
+from pykraft.toolkit.migration.orchestrator.observation.failover import brokers_not_following
+from pykraft.toolkit.migration.progress.zk_survey import zookeeper
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data, set_data
 from pykraft.zookeeper.port import ANY_VERSION, Delete
@@ -41,7 +41,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """
     jars.ensure(jars.DEFAULT_VERSION)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("pykraft.migration_tools.orchestrator.behaviour_check.CONFIRM_S", 3.0)
+    monkeypatch.setattr("pykraft.toolkit.migration.orchestrator.behaviour_check.CONFIRM_S", 3.0)
     with Lab(tmp_path / "lab") as lab:
         cluster = OperatorsCluster(lab)
         with operating.operated(cluster.operate) as operator:

@@ -4,7 +4,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from pykraft import open_log
 from pykraft.testing import kafka_cluster
-from tests.log_tools.plain_client import DEADLINE_S, PlainClient, eventually
+from tests.toolkit.log.plain_client import DEADLINE_S, PlainClient, eventually
 
 WEEK_MS = 604_800_000
 

@@ -10,7 +10,7 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.lab.facts import read_tree
 from pykraft.lab.ports import HOST
-from pykraft.migration_tools.orchestrator.plan import parse_plan
+from pykraft.toolkit.migration.orchestrator.plans.plan import parse_plan
 from tests.docs.checkout import migration_commands
 from tests.lab.helpers import require_whole
 

@@ -2,7 +2,7 @@
 
 Each kind of failure gets a whole migration. No message may be lost, and no partition may fall below
 min.insync.replicas. Every build runs the same cases with simulated nodes in
-tests/migration_tools/orchestrator/test_simulated_nodes.py.
+tests/toolkit/migration/orchestrator/test_simulated_nodes.py.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from pykraft.lab import releases
 from pykraft.lab.cluster import Node
 from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
-from pykraft.migration_tools.orchestrator.steps import FINALIZED, STAGES
-from pykraft.migration_tools.orchestrator.znodes import LOCK, ROOT
+from pykraft.toolkit.migration.orchestrator.coordination.znodes import LOCK, ROOT
+from pykraft.toolkit.migration.orchestrator.decisions.steps import FINALIZED, STAGES
 from tests.lab.helpers import require_whole
 from tests.support.command import PYKRAFT
 from tests.support.relays import relayed

@@ -11,13 +11,18 @@ from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import properties_text
 from pykraft.lab.facts import zookeeper_session
 from pykraft.lab.security import USER
-from pykraft.migration_tools import zk_survey
-from pykraft.migration_tools.behaviour import baseline
-from pykraft.migration_tools.orchestrator.lock import DeniedError, MigrationLock, read_state, update_state
-from pykraft.migration_tools.orchestrator.znodes import LOCK, REPORTS, ROOT, report_path
 from pykraft.security.settings import LOGIN_FILE
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.testing import controller, simulated_brokers, small_zookeeper
+from pykraft.toolkit.migration.behaviour import baseline
+from pykraft.toolkit.migration.orchestrator.coordination.lock import (
+    DeniedError,
+    MigrationLock,
+    read_state,
+    update_state,
+)
+from pykraft.toolkit.migration.orchestrator.coordination.znodes import LOCK, REPORTS, ROOT, report_path
+from pykraft.toolkit.migration.progress import zk_survey
 from tests.support.command import started
 from tests.support.waiting import until
 

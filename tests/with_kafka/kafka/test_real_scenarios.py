@@ -1,11 +1,11 @@
-"""The scenarios in `pykraft.scenarios` also succeed with real brokers and a real ZooKeeper."""
+"""The scenarios in `pykraft.rehearsal.scenarios` also succeed with real brokers and a real ZooKeeper."""
 
 from __future__ import annotations
 
 import pytest
 
-from pykraft.scenarios.cluster import scenario_cluster
-from pykraft.scenarios.scenario import ScenarioRun, ScenarioStep, scenarios
+from pykraft.rehearsal.scenarios.cluster import scenario_cluster
+from pykraft.rehearsal.scenarios.scenario import ScenarioRun, ScenarioStep, scenarios
 
 
 @pytest.mark.nightly  # three JVMs for each scenario

@@ -8,11 +8,11 @@ import pytest
 
 from pykraft import open_log
 from pykraft.cli.main import main
-from pykraft.controller.configs.broker_definitions import REPLICATION_QUOTAS
-from pykraft.controller.configs.group_definitions import group_config_definitions
-from pykraft.controller.configs.release_definitions import UpdateMode, definitions
-from pykraft.controller.releases import Release
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.configs.broker_definitions import REPLICATION_QUOTAS
+from pykraft.core.controller.configs.group_definitions import group_config_definitions
+from pykraft.core.controller.configs.release_definitions import UpdateMode, definitions
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.model import ResourceType
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.protocol.api import response_class
@@ -24,7 +24,7 @@ from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.testing import controller, kafka_cluster, replay, simulated_brokers
 from pykraft.transport import BlockingConnection
 from tests.client.live_readers import DEADLINE_S, until
-from tests.log_tools.logs import Log, config, topic
+from tests.toolkit.log.logs import Log, config, topic
 
 pytestmark = pytest.mark.timeout(300)
 GUIDE = Path(__file__).parents[3] / "docs/replay.md"

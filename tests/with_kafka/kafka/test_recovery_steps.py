@@ -10,15 +10,15 @@ from kazoo.client import KazooClient
 
 import pykraft
 from pykraft.cli.main import main
+from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.lab import jars, tools
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.lab.ports import HOST, free_port
-from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from tests.log_tools.plain_client import PlainClient, eventually
-from tests.log_tools.recovery_operator import paste
 from tests.support.profile import chosen
+from tests.toolkit.log.plain_client import PlainClient, eventually
+from tests.toolkit.log.recovery_operator import paste
 from tests.with_kafka.kafka.recovery_nodes import run_printed
 
 QUICK = {"broker.session.timeout.ms": 6000, "broker.heartbeat.interval.ms": 500}

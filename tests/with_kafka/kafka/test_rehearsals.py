@@ -10,7 +10,7 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.lab.ports import HOST
-from pykraft.migration_tools.orchestrator.first_plan import first_plan
+from pykraft.toolkit.migration.orchestrator.plans.first_plan import first_plan
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
 from tools.benchmarks import tree
 

@@ -8,7 +8,7 @@ from pykraft.lab import jars, tools
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
-from tests.log_tools.plain_client import PlainClient, eventually
+from tests.toolkit.log.plain_client import PlainClient, eventually
 
 
 @pytest.mark.nightly

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 
-from pykraft.image.model import ZkMigrationState
+from pykraft.core.image.model import ZkMigrationState
 from pykraft.lab import tools
 from pykraft.lab.cluster import Lab
 from pykraft.lab.jars import DEFAULT_VERSION, release

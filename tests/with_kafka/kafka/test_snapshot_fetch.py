@@ -11,10 +11,10 @@ import pykraft.testing
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
-from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
 from pykraft.server import snapshots
+from pykraft.toolkit.log.files.reader import StoredLog
 from tests.lab.helpers import WORKLOAD_RATE, require_whole
 from tests.support.profile import chosen
 from tests.with_kafka.kafka.admin_sides import Connection

@@ -11,9 +11,9 @@ import pytest
 import pykraft
 from pykraft.broker.storage.record_batch import encode_batch, stamped
 from pykraft.lab import tools
-from tests.log_tools.disks import FUTURE, STRAY, write_epochs
-from tests.log_tools.plain_client import eventually
-from tests.log_tools.recovery_operator import output_of, paste, saved_segments
+from tests.toolkit.log.disks import FUTURE, STRAY, write_epochs
+from tests.toolkit.log.plain_client import eventually
+from tests.toolkit.log.recovery_operator import output_of, paste, saved_segments
 from tests.with_kafka.kafka.quorum_cluster import facts_when
 from tests.with_kafka.kafka.recovery_nodes import NODES, recovery_nodes, run_printed
 

@@ -5,8 +5,8 @@ import shutil
 import pytest
 
 from pykraft.lab.configs import properties_text, scram_client
-from pykraft.migration_tools.orchestrator import runner
 from pykraft.testing.migration.nodes import edit_config
+from pykraft.toolkit.migration.orchestrator import runner
 
 from .dual_write_cluster import (
     CONTROLLER,

@@ -7,7 +7,7 @@ import pytest
 
 from pykraft.common.polling import poll
 from pykraft.testing import RejectedError, kafka_migration
-from tests.migration.stories.cluster import error_codes, plain
+from tests.core.migration.stories.cluster import error_codes, plain
 from tests.support.profile import seeds
 from tests.testing.migration import twins
 from tests.testing.migration.twins import TIMEOUT_S

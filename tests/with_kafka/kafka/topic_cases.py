@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from pykraft.controller.errors import RECORDS_PER_USER_OPERATION_MAX
+from pykraft.core.controller.errors import RECORDS_PER_USER_OPERATION_MAX
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.create_partitions_request import (
     CreatePartitionsAssignment,

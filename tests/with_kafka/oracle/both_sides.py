@@ -9,14 +9,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.controller.fencing import fence_stale_broker
-from pykraft.controller.heartbeats import BrokerHeartbeatManager
-from pykraft.controller.releases import Release
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME, MetadataVersion
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.fencing import fence_stale_broker
+from pykraft.core.controller.heartbeats import BrokerHeartbeatManager
+from pykraft.core.controller.releases import Release
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import ELR_VERSION, FEATURE_NAME, MetadataVersion
 from pykraft.protocol.jsonconv import to_json
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import ApiMessageAndVersion
@@ -27,7 +27,7 @@ from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
 from pykraft.protocol.uuids import Uuid, uuid_to_text
-from tests.controller.cluster import CLUSTER_ID, SESSION_MS
+from tests.core.controller.cluster import CLUSTER_ID, SESSION_MS
 from tests.with_kafka.kafka.comparison import comparable
 from tests.with_kafka.oracle.replication_oracle import Answer, ReplicationOracle
 

@@ -4,7 +4,7 @@ import subprocess
 from collections import defaultdict
 from pathlib import Path
 
-from pykraft.controller.configs.release_definitions import TABLE
+from pykraft.core.controller.configs.release_definitions import TABLE
 from pykraft.lab import jars
 from pykraft.protocol.api import releases
 from tests.support.jvm import quick_java

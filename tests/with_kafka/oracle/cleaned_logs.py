@@ -10,10 +10,10 @@ from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import Marker, encode_marker, records_of, split_batches, stamped, with_crc
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.broker.storage.retention import retained_offset, retained_offset_by_batch
-from pykraft.controller.configs.topic_definitions import topic_configs
-from pykraft.controller.releases import DEFAULT_RELEASE
+from pykraft.core.controller.configs.topic_definitions import topic_configs
+from pykraft.core.controller.releases import DEFAULT_RELEASE
+from pykraft.core.log.batch import HEADER_SIZE, LOG_APPEND_TIME_ATTRIBUTE, batch_crc, read_header
 from pykraft.lab import jars
-from pykraft.log.batch import HEADER_SIZE, LOG_APPEND_TIME_ATTRIBUTE, batch_crc, read_header
 from tests.client_libraries.raw_records import keyed_batch
 from tests.support.jvm import quick_java
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pykraft.config.values import ConfigType
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.controller_config import SETTINGS
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.core.controller.configs.controller_config import SETTINGS
 
 PACKAGE = "org.apache.kafka.common.config.provider"
 SCALARS = [

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pykraft.controller.configs.release_definitions import TABLE
+from pykraft.core.controller.configs.release_definitions import TABLE
 from pykraft.lab import jars
 from pykraft.protocol.api import releases
 from tests.with_kafka.oracle.broker_configs import kafkas_lines

@@ -16,10 +16,10 @@ import pytest
 import trio
 import trio.testing
 
-from pykraft.migration import propagator
-from pykraft.migration.held_changes import HeldChanges
-from pykraft.migration.missed_deletions import MissedDeletions
-from pykraft.migration.rejected_entities import RejectedEntities
+from pykraft.core.migration import propagator
+from pykraft.core.migration.held_changes import HeldChanges
+from pykraft.core.migration.missed_deletions import MissedDeletions
+from pykraft.core.migration.rejected_entities import RejectedEntities
 from pykraft.server.migration import broker_channels
 from pykraft.server.migration.request_batches import Queued
 from tests.support.profile import chosen, seeds

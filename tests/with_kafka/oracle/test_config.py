@@ -14,7 +14,7 @@ import pytest
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import LATIN_1, Properties
-from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
+from pykraft.core.controller.configs.controller_config import SETTINGS, ControllerConfig
 from pykraft.server.settings import settings_from_config
 from tests.config.spellings import edit, noise, spell
 from tests.support.profile import FIRST_SEED, MANY_EXAMPLES

@@ -11,8 +11,8 @@ from pykraft.broker.groups.consumer.records import changes
 from pykraft.broker.groups.consumer.state import ClassicProtocols, Matches, MemberState, Ownership, State, Subscription
 from pykraft.broker.patterns.characters import scripts
 from pykraft.broker.patterns.matching import matching
-from pykraft.controller.errors import ApiError
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.model import TopicPartition
 from pykraft.lab import jars
 from tests.support.jvm import quick_java
 from tests.support.profile import FIRST_SEED, MANY_EXAMPLES

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
+from pykraft.cli.container.environment import ROOT, read_environment
 from pykraft.lab import jars
-from pykraft.server.container.environment import ROOT, read_environment
 from tests.support.jvm import quick_java
 
 SOURCE = Path(__file__).parent / "DockerWrapperOracle.java"

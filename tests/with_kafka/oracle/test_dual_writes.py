@@ -16,20 +16,21 @@ import pytest
 import trio
 
 from pykraft.client.zk_reader import read_contents
-from pykraft.controller.migration_differences import Difference
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration.entity_znodes import other_spellings
-from pykraft.migration.passwords import password_encoder
-from pykraft.migration.states import EMPTY
-from pykraft.migration.zk_planner import ZkPlanner
-from pykraft.migration.zk_records import other_records, topic_records
-from pykraft.migration_tools import zk_comparison, zk_survey
+from pykraft.core.controller.migration_differences import Difference
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.migration.entity_znodes import other_spellings
+from pykraft.core.migration.passwords import password_encoder
+from pykraft.core.migration.states import EMPTY
+from pykraft.core.migration.zk_planner import ZkPlanner
+from pykraft.core.migration.zk_records import other_records, topic_records
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.client_quota_record import ClientQuotaRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
 from pykraft.server.migration.jobs import check_copy
+from pykraft.toolkit.migration.comparison import zk_comparison
+from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.zookeeper.znodes import ZnodeError
 from tests.support.profile import seeds
 from tests.with_kafka.oracle.copy_oracle import copy_oracle

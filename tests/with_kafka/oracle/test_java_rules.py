@@ -19,14 +19,14 @@ from pykraft.common.java.encodings import decode_base64, url_decode
 from pykraft.common.java.numbers import parse_double, parse_integer, to_integer
 from pykraft.common.java.text import equals_ignore_case, length, split, trim
 from pykraft.common.java.znode_paths import is_znode_path
-from pykraft.controller.configs.topic_definitions import TopicConfigRules, topic_configs
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.core.controller.configs.topic_definitions import TopicConfigRules, topic_configs
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.migration.rollback_losses import rollback_losses
 from pykraft.lab import jars
-from pykraft.migration.rollback_losses import rollback_losses
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.zookeeper import paths, znodes
-from tests.migration.zk_sides import TOPIC, config, topic
+from tests.core.migration.zk_sides import TOPIC, config, topic
 from tests.support.jvm import quick_java
 from tests.support.profile import seeds
 

@@ -11,13 +11,13 @@ import json
 import pytest
 import trio
 
-from pykraft.migration_tools import zk_survey
-from pykraft.migration_tools.codes import Code
-from pykraft.migration_tools.findings import blockers
-from pykraft.migration_tools.preflight import Survey, check_zookeeper
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.server.migration.skipped_znodes import is_skipped_by_kafka
+from pykraft.toolkit.migration.codes import Code
+from pykraft.toolkit.migration.findings import blockers
+from pykraft.toolkit.migration.preflight.tree import Survey, check_zookeeper
+from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.zookeeper.dump import ZnodeDump
 from tests.with_kafka.oracle.copy_oracle import TICK_MS, copy_oracle
 

@@ -12,13 +12,13 @@ import pytest
 
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import LATIN_1, Properties
-from pykraft.migration_tools.findings import blockers
-from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, SettingsError, mode_of, parse
-from pykraft.migration_tools.preflight_properties import check_properties
-from pykraft.migration_tools.setting_readers import TOPIC_DEFAULTS, TOPICS, Carry, group_of
-from tests.migration_tools.orchestrator.generated_clusters import generate
-from tests.migration_tools.orchestrator.operators_files import CONNECT, FLAG, operators_nodes
+from pykraft.toolkit.migration.findings import blockers
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, SettingsError, mode_of, parse
+from pykraft.toolkit.migration.preflight.properties import check_properties
+from pykraft.toolkit.migration.settings.setting_readers import TOPIC_DEFAULTS, TOPICS, Carry, group_of
 from tests.support.profile import FIRST_SEED, MANY_EXAMPLES
+from tests.toolkit.migration.orchestrator.generated_clusters import generate
+from tests.toolkit.migration.orchestrator.operators_files import CONNECT, FLAG, operators_nodes
 from tests.with_kafka.oracle.config_oracle import read_by_kafka
 
 CLUSTERS = 1_000 if MANY_EXAMPLES else 120

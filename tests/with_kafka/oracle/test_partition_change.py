@@ -10,9 +10,9 @@ from typing import Any, Final
 
 import pytest
 
-from pykraft.controller.partition_change import Election, PartitionChangeBuilder, default_directory
-from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME, MetadataVersion
-from pykraft.image.model import (
+from pykraft.core.controller.partition_change import Election, PartitionChangeBuilder, default_directory
+from pykraft.core.image.metadata_version import ELR_VERSION, FEATURE_NAME, MetadataVersion
+from pykraft.core.image.model import (
     DIRECTORY_LOST,
     DIRECTORY_MIGRATING,
     DIRECTORY_UNASSIGNED,
@@ -25,7 +25,7 @@ from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.uuids import uuid_to_text
-from tests.controller.cluster import Cluster, directory_of
+from tests.core.controller.cluster import Cluster, directory_of
 from tests.support.jvm import quick_java
 from tests.support.profile import chosen
 

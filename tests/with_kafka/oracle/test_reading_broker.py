@@ -13,8 +13,8 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 
-from tests.migration.readers.broker import CONFIG_CHANGES, Broker, steps
-from tests.migration.readers.metadata import Metadata, config_data
+from tests.core.migration.readers.broker import CONFIG_CHANGES, Broker, steps
+from tests.core.migration.readers.metadata import Metadata, config_data
 from tests.support.profile import seeds
 from tests.with_kafka.oracle.copy_oracle import copy_oracle
 

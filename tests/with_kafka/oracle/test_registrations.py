@@ -8,13 +8,13 @@ from typing import Any, Final
 
 import pytest
 
-from pykraft.controller.fencing import process_broker_heartbeat
-from pykraft.controller.registration import register_broker
-from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME
+from pykraft.core.controller.fencing import process_broker_heartbeat
+from pykraft.core.controller.registration import register_broker
+from pykraft.core.image.metadata_version import ELR_VERSION, FEATURE_NAME
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener
 from pykraft.protocol.uuids import random_uuid
-from tests.controller.cluster import CLUSTER_ID, SESSION_MS, directory_of
+from tests.core.controller.cluster import CLUSTER_ID, SESSION_MS, directory_of
 from tests.support.profile import chosen
 from tests.with_kafka.oracle.both_sides import BothSides
 from tests.with_kafka.oracle.replication_oracle import ReplicationOracle

@@ -22,13 +22,13 @@ from pykraft.conformance.controller.histories.generator.history import History, 
 from pykraft.conformance.controller.histories.generator.openings import OPENINGS
 from pykraft.conformance.controller.histories.generator.steps import REPLICATION, wander
 from pykraft.conformance.controller.histories.prediction import Rejection, operate
-from pykraft.controller.alter_configs import incremental_alter_configs
-from pykraft.controller.election import balance_partition_leaders, elect_unclean_leaders
-from pykraft.controller.features import UpgradeType, update_features
-from pykraft.controller.topics import create_topics, delete_topics
-from pykraft.controller.unregister import unregister_broker
-from pykraft.image.metadata_version import ELR_VERSION, MetadataVersion
-from pykraft.image.model import TopicImage
+from pykraft.core.controller.alter_configs import incremental_alter_configs
+from pykraft.core.controller.election import balance_partition_leaders, elect_unclean_leaders
+from pykraft.core.controller.features import UpgradeType, update_features
+from pykraft.core.controller.topics import create_topics, delete_topics
+from pykraft.core.controller.unregister import unregister_broker
+from pykraft.core.image.metadata_version import ELR_VERSION, MetadataVersion
+from pykraft.core.image.model import TopicImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import (
@@ -40,7 +40,7 @@ from pykraft.protocol.messages import (
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature
 from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
 from pykraft.protocol.uuids import uuid_to_text
-from tests.controller.cluster import CLUSTER_ID, SESSION_MS
+from tests.core.controller.cluster import CLUSTER_ID, SESSION_MS
 from tests.support.profile import NIGHTLY
 from tests.with_kafka.oracle.both_sides import BothSides
 from tests.with_kafka.oracle.replication_oracle import ReplicationOracle

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.secrets import is_secret_config
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.core.controller.secrets import is_secret_config
+from pykraft.core.image.model import ResourceType
 from pykraft.lab import jars
 from tests.support.jvm import quick_java
 

@@ -8,16 +8,16 @@ from random import Random
 
 import pytest
 
-from pykraft.controller.releases import Release
+from pykraft.core.controller.releases import Release
+from pykraft.core.migration.client_entities import SCRAM_MECHANISMS
 from pykraft.lab import jars
-from pykraft.migration.client_entities import SCRAM_MECHANISMS
-from pykraft.migration_tools.hazards import STALE_CONFIGS_SINCE
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
-from tests.migration_tools.histories import History
+from pykraft.toolkit.migration.progress.hazards import STALE_CONFIGS_SINCE
 from tests.support.jvm import quick_java
 from tests.support.profile import chosen, seeds
 from tests.support.situations import reached
+from tests.toolkit.migration.histories import History
 
 TOPICS = "orders", "events", "a.b"
 KEYS = "retention.ms", "cleanup.policy", "segment.ms"

@@ -18,16 +18,16 @@ from pykraft.broker.settings import check_settings
 from pykraft.broker.state import SimulatedBrokerError
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
-from pykraft.controller.configs.controller_config import SETTINGS, STANDARD_AUTHORIZER
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import Release
-from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name, read_checkpoint
+from pykraft.core.controller.configs.controller_config import SETTINGS, STANDARD_AUTHORIZER
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
+from pykraft.core.log.checkpoint import CheckpointWriter, checkpoint_name, read_checkpoint
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.server.bootstrap import FORMATTED
 from pykraft.testing import controller
-from pykraft.testing.cluster_layout import is_of_listeners
+from pykraft.testing.clusters.cluster_layout import is_of_listeners
 
 DEADLINE_S = 60
 SHUTDOWN_S = 5

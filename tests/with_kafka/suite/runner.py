@@ -16,7 +16,7 @@ from xml.etree import ElementTree as ET
 
 import trio
 
-from pykraft.controller.releases import RELEASES
+from pykraft.core.controller.releases import RELEASES
 from pykraft.lab import jars
 from tests.support.defects.startup import sitecustomize
 from tests.with_kafka.suite.class_paths import HERE

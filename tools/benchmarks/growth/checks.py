@@ -19,7 +19,7 @@ from pykraft.protocol.messages.create_topics_request import (
     CreatableTopicConfig,
     CreateTopicsRequestData,
 )
-from pykraft.ui.address import ClusterAddress
+from pykraft.toolkit.ui.address import ClusterAddress
 from tools.benchmarks.growth.processes import TIMEOUT_S, forked, run
 from tools.benchmarks.growth.shapes import CONFIGS, TOPIC, write_topics
 from tools.benchmarks.growth.stages import ANY_PORT, LONG_SESSIONS, Target

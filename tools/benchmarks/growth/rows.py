@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 
 from pykraft import open_log, testing
 from pykraft.broker.storage.record_batch import encode_batch
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages import incremental_alter_configs_request as configs

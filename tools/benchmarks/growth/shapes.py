@@ -12,9 +12,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from pykraft.image.model import ResourceType
-from pykraft.log.segment import segment_name
-from pykraft.log_tools.reader import StoredLog
+from pykraft.core.image.model import ResourceType
+from pykraft.core.log.segment import segment_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
@@ -26,6 +25,7 @@ from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.protocol.uuids import Uuid, random_uuid
+from pykraft.toolkit.log.files.reader import StoredLog
 from tools.benchmarks.log_sample import Cluster, write_log
 from tools.benchmarks.log_week import CLUSTER_ID, HOUR_MS, Writer
 

@@ -18,15 +18,15 @@ import msgspec
 
 from pykraft import testing
 from pykraft.common.address import HostPort
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import zookeeper_client
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.log_tools.points import end_of
-from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.api import response_class
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.timeline.points import end_of
 from pykraft.transport import BlockingConnection
 from tools.benchmarks.compare import wait_for_rest
 from tools.benchmarks.growth.processes import TIMEOUT_S, forked, processor_s, run, running

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
 
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.uuids import Uuid
 
 BALANCE_PASSES_MAX: Final = 16

@@ -13,9 +13,9 @@ from pykraft.broker.groups.consumer.state import ClassicProtocols, Ownership, St
 from pykraft.broker.groups.group import Group
 from pykraft.broker.groups.members import Member, select_protocol
 from pykraft.common.partitions import by_topic
-from pykraft.controller.errors import ApiError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import TopicPartition
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.errors import DecodeError, ErrorCode, ProtocolError
 from pykraft.protocol.messages import consumer_protocol_assignment as assigned
 from pykraft.protocol.messages import consumer_protocol_subscription as subscribed

@@ -45,10 +45,10 @@ from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from pykraft.broker.groups.offsets import PartitionName
 from pykraft.broker.patterns.syntax import compile_pattern
 from pykraft.common.partitions import by_topic
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import TopicImage, TopicPartition
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import TopicImage, TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import consumer_group_heartbeat_response as r
 from pykraft.protocol.messages.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequestData

@@ -12,7 +12,7 @@ from collections.abc import Collection, Container, Mapping
 from msgspec.structs import replace
 
 from pykraft.broker.groups.consumer.state import MemberState, Ownership, State
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.uuids import Uuid
 
 

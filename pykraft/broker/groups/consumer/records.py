@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from pykraft.broker.coordinator.records import KeyAndValue, decode_versioned, encode_versioned, version_of
 from pykraft.broker.groups.consumer.state import ClassicProtocols, Matches, MemberState, Ownership, State, Subscription
 from pykraft.common.partitions import by_topic
-from pykraft.image.model import TopicPartition
+from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import consumer_group_current_member_assignment_value as current

@@ -19,9 +19,9 @@ from pykraft.conformance.controller.effects import NOT_FENCED, effect_of
 from pykraft.conformance.controller.histories.contracts.entry import Entry, applied_entries, scope_of
 from pykraft.conformance.controller.histories.state import State, Subject, own_image
 from pykraft.conformance.controller.histories.step import Step
-from pykraft.image.errors import ReplayError
-from pykraft.image.model import NO_LEADER, PartitionRegistration
-from pykraft.image.partition_merge import change_partition, new_partition
+from pykraft.core.image.errors import ReplayError
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration
+from pykraft.core.image.partition_merge import change_partition, new_partition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord

@@ -10,10 +10,10 @@ from pykraft.conformance.controller.histories.generator.access import PATTERNS_S
 from pykraft.conformance.controller.histories.generator.configs import VALUES
 from pykraft.conformance.controller.histories.generator.history import History, Resources
 from pykraft.conformance.controller.target import Controller
-from pykraft.controller.acl_filters import ANY
-from pykraft.controller.alter_configs import OpType
-from pykraft.controller.scram import ScramMechanism
-from pykraft.image.model import ResourceType
+from pykraft.core.controller.acl_filters import ANY
+from pykraft.core.controller.alter_configs import OpType
+from pykraft.core.controller.scram import ScramMechanism
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import alter_client_quotas_request as quotas

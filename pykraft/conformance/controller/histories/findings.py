@@ -15,7 +15,7 @@ from pykraft.conformance.controller.histories.state import State, Subject, topic
 from pykraft.conformance.controller.histories.step import Check
 from pykraft.conformance.rows import Comparison, text
 from pykraft.conformance.wire import Sent
-from pykraft.image.model import BrokerRegistration
+from pykraft.core.image.model import BrokerRegistration
 
 REPETITIONS: Final = 2
 ROWS_MAX: Final = 8

@@ -12,8 +12,8 @@ from pykraft.conformance.case import above, one_of
 from pykraft.conformance.controller.histories.generator.configs import MIN_ISR
 from pykraft.conformance.controller.histories.state import Subject
 from pykraft.conformance.controller.histories.step import Check, Step, has, same
-from pykraft.controller.election import ElectionType
-from pykraft.image.model import NO_LEADER, LeaderRecoveryState, PartitionRegistration
+from pykraft.core.controller.election import ElectionType
+from pykraft.core.image.model import NO_LEADER, LeaderRecoveryState, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 
 

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 
 from pykraft.conformance.controller.histories.contracts.entry import Entry
 from pykraft.conformance.controller.histories.step import Step
-from pykraft.controller.election import ElectionType
-from pykraft.image.model import PartitionRegistration, ResourceType
+from pykraft.core.controller.election import ElectionType
+from pykraft.core.image.model import PartitionRegistration, ResourceType
 from pykraft.protocol.api import ApiKey
 
 

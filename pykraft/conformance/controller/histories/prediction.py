@@ -19,26 +19,26 @@ from pykraft.conformance.controller.histories.generator.configs import UNCLEAN
 from pykraft.conformance.controller.histories.shutdowns import Shutdowns
 from pykraft.conformance.controller.histories.state import State, Subject, own_image
 from pykraft.conformance.controller.histories.step import Check, Step, same, same_fields
-from pykraft.controller.acls import create_acls, delete_acls
-from pykraft.controller.alter_configs import alter_configs, incremental_alter_configs
-from pykraft.controller.alter_partition import alter_partition
-from pykraft.controller.assign_replicas import assign_replicas_to_dirs
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.effective import ConfigSource
-from pykraft.controller.election import elect_leaders
-from pykraft.controller.errors import ApiError
-from pykraft.controller.fencing import process_broker_heartbeat
-from pykraft.controller.partitions import create_partitions
-from pykraft.controller.producer_ids import allocate_producer_ids
-from pykraft.controller.quotas import alter_client_quotas
-from pykraft.controller.reassignment import alter_partition_reassignments
-from pykraft.controller.registration import register_broker
-from pykraft.controller.releases import Release
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.scram import alter_user_scram_credentials
-from pykraft.controller.topics import create_topics, delete_topics
-from pykraft.controller.unregister import unregister_broker
-from pykraft.image.model import BrokerRegistration, PartitionRegistration
+from pykraft.core.controller.acls import create_acls, delete_acls
+from pykraft.core.controller.alter_configs import alter_configs, incremental_alter_configs
+from pykraft.core.controller.alter_partition import alter_partition
+from pykraft.core.controller.assign_replicas import assign_replicas_to_dirs
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.configs.effective import ConfigSource
+from pykraft.core.controller.election import elect_leaders
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.fencing import process_broker_heartbeat
+from pykraft.core.controller.partitions import create_partitions
+from pykraft.core.controller.producer_ids import allocate_producer_ids
+from pykraft.core.controller.quotas import alter_client_quotas
+from pykraft.core.controller.reassignment import alter_partition_reassignments
+from pykraft.core.controller.registration import register_broker
+from pykraft.core.controller.releases import Release
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.controller.scram import alter_user_scram_credentials
+from pykraft.core.controller.topics import create_topics, delete_topics
+from pykraft.core.controller.unregister import unregister_broker
+from pykraft.core.image.model import BrokerRegistration, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

@@ -35,8 +35,8 @@ from pykraft.conformance.controller.silence import UNANSWERED_MAX
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.rows import text
 from pykraft.conformance.wire import unanswered
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ResourceType, ZkMigrationState
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ResourceType, ZkMigrationState
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message

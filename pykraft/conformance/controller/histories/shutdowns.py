@@ -7,8 +7,8 @@ from typing import Final
 
 from pykraft.conformance.controller.histories.state import Subject
 from pykraft.conformance.controller.histories.step import Step
-from pykraft.controller.heartbeats import NEVER_REPORTED, BrokerHeartbeatManager, SessionRenewed
-from pykraft.image.model import BrokerRegistration
+from pykraft.core.controller.heartbeats import NEVER_REPORTED, BrokerHeartbeatManager, SessionRenewed
+from pykraft.core.image.model import BrokerRegistration
 from pykraft.protocol.api import ApiKey
 
 _UNKNOWN: Final = (NEVER_REPORTED, 2**63)

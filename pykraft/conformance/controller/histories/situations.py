@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple
 from pykraft.conformance.controller.histories.contracts.entry import Entry
 from pykraft.conformance.controller.histories.operations import named_partitions
 from pykraft.conformance.controller.histories.step import Step
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, PartitionRegistration
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration
 
 
 class Situation(NamedTuple):

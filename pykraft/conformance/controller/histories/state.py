@@ -8,9 +8,9 @@ from typing import Any, NamedTuple
 
 from pykraft.conformance.controller.histories.generator.history import Resources
 from pykraft.conformance.rows import text
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource, PartitionRegistration, ResourceType
-from pykraft.image.records import partition_record
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ConfigResource, PartitionRegistration, ResourceType
+from pykraft.core.image.records import partition_record
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 

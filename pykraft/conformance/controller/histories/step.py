@@ -13,7 +13,7 @@ from pykraft.conformance.controller.histories.generator.configs import UNCLEAN
 from pykraft.conformance.controller.histories.generator.history import Resources
 from pykraft.conformance.controller.histories.state import State, Subject
 from pykraft.conformance.rows import matches
-from pykraft.image.model import BrokerRegistration, PartitionRegistration
+from pykraft.core.image.model import BrokerRegistration, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
 

@@ -11,11 +11,11 @@ from msgspec.structs import astuple
 from pykraft.conformance.case import FailedError, SkippedError, expect
 from pykraft.conformance.controller.migration.run import MigrationRun
 from pykraft.conformance.controller.migration.seeds import OPEN_CLUSTER, cluster_acl
-from pykraft.image.model import Acl
-from pykraft.migration_tools.znode_check.facts import acl_path
+from pykraft.core.image.model import Acl
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
+from pykraft.toolkit.migration.comparison.znode_check.facts import acl_path
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.port import ANY_VERSION, Delete

@@ -42,14 +42,14 @@ from pykraft.conformance.controller.partitions import Election, Partition, Topic
 from pykraft.conformance.controller.situations import States, expect_fencing_in_log, unregister
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.topics import add_partitions, create
-from pykraft.controller.releases import Release
-from pykraft.migration_tools.znode_check.facts import SENT_PARTITIONS, Aspect
+from pykraft.core.controller.releases import Release
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.uuids import random_uuid
+from pykraft.toolkit.migration.comparison.znode_check.facts import SENT_PARTITIONS, Aspect
 from pykraft.transport import FrameError
 
 ADDS_PARTITIONS_SINCE: Final = Release(3, 5)

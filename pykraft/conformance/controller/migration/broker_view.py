@@ -7,12 +7,12 @@ from typing import Any, Final
 
 from msgspec.structs import astuple
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration_tools.znode_check.facts import Aspect, Facts
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.uuids import Uuid
+from pykraft.toolkit.migration.comparison.znode_check.facts import Aspect, Facts
 
 LEADER_DURING_DELETE: Final = -2
 EPOCH_DURING_DELETE: Final = -2

@@ -29,11 +29,14 @@ from pykraft.conformance.controller.migration.seeds import (
 )
 from pykraft.conformance.controller.migration.steps import step
 from pykraft.conformance.controller.migration.takeover import copied_offsets
-from pykraft.controller.authorizer import PatternType
-from pykraft.image.errors import ReplayError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import DelegationToken, ScramCredential, ZkMigrationState
-from pykraft.migration_tools.znode_check.facts import (
+from pykraft.core.controller.authorizer import PatternType
+from pykraft.core.image.errors import ReplayError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import DelegationToken, ScramCredential, ZkMigrationState
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from pykraft.toolkit.migration.comparison.znode_check.facts import (
     TOPICS,
     Aspect,
     Key,
@@ -43,10 +46,7 @@ from pykraft.migration_tools.znode_check.facts import (
     escaped,
     of_log,
 )
-from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
-from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
-from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
-from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from pykraft.toolkit.migration.comparison.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.zookeeper import paths
 
 LAST_PRODUCER_ID: Final = 2**32 + 41_499

@@ -53,10 +53,8 @@ from pykraft.conformance.controller.migration.steps import step
 from pykraft.conformance.controller.migration.takeover import copied_offsets
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.topics import CONFIGS, add_partitions, config_entries, create
-from pykraft.controller.authorizer import AclResourceType, PatternType
-from pykraft.image.model import Acl, ConfigResource, ResourceType
-from pykraft.migration_tools.znode_check.broker_readings import announced_entity, announced_resource, resource_text
-from pykraft.migration_tools.znode_check.facts import DEFAULT, DUAL_WRITTEN, TOPICS, Aspect, entity_path
+from pykraft.core.controller.authorizer import AclResourceType, PatternType
+from pykraft.core.image.model import Acl, ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
@@ -69,6 +67,12 @@ from pykraft.protocol.messages.create_delegation_token_request import (
     CreatableRenewers,
     CreateDelegationTokenRequestData,
 )
+from pykraft.toolkit.migration.comparison.znode_check.broker_readings import (
+    announced_entity,
+    announced_resource,
+    resource_text,
+)
+from pykraft.toolkit.migration.comparison.znode_check.facts import DEFAULT, DUAL_WRITTEN, TOPICS, Aspect, entity_path
 from pykraft.zookeeper import paths
 
 TOKEN_OWNER_SINCE_VERSION: Final = 3

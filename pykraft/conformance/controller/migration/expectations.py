@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from pykraft.conformance.case import expect_equal
-from pykraft.migration_tools.znode_check.facts import Differences
+from pykraft.toolkit.migration.comparison.znode_check.facts import Differences
 
 ROWS_MAX: Final = 10
 

@@ -38,10 +38,16 @@ from pykraft.conformance.controller.quorum_requests import describe
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.timeouts import force_election
 from pykraft.conformance.controller.topics import CONFIGS, config_entries, create
-from pykraft.controller.authorizer import PatternType
-from pykraft.image.model import Acl, ResourceType
-from pykraft.migration_tools.znode_check.facts import DUAL_WRITTEN, SENT_PARTITIONS, Aspect, differences, of_log
-from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
+from pykraft.core.controller.authorizer import PatternType
+from pykraft.core.image.model import Acl, ResourceType
+from pykraft.toolkit.migration.comparison.znode_check.facts import (
+    DUAL_WRITTEN,
+    SENT_PARTITIONS,
+    Aspect,
+    differences,
+    of_log,
+)
+from pykraft.toolkit.migration.comparison.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.zookeeper import paths
 
 RIVAL_ID: Final = 999_999

@@ -10,7 +10,7 @@ from pykraft.broker.broker import SimulatedBroker
 from pykraft.conformance.case import FailedError, SkippedError, if_possible, require, setting_up
 from pykraft.conformance.controller.migration.expectations import expect_none
 from pykraft.conformance.controller.migration.run import MigrationRun
-from pykraft.migration_tools.znode_check.facts import (
+from pykraft.toolkit.migration.comparison.znode_check.facts import (
     DUAL_WRITTEN,
     SENT,
     Aspect,
@@ -20,7 +20,7 @@ from pykraft.migration_tools.znode_check.facts import (
     differences,
     of_log,
 )
-from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
+from pykraft.toolkit.migration.comparison.znode_check.zookeeper_facts import of_zookeeper
 
 _MAY_BE_STALE: Final = (Aspect.LIVE_BROKER, Aspect.LEADERSHIP, Aspect.SENT_ISR)
 """The kinds of metadata for which a broker may keep stale entries that the metadata log no longer has.

@@ -7,7 +7,7 @@ from typing import Final
 from pykraft.conformance.case import SkippedError
 from pykraft.conformance.controller.migration.znodes import Znodes
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import ZkMigrationState
+from pykraft.core.image.model import ZkMigrationState
 from pykraft.zookeeper import paths
 
 _MIGRATED: Final = (ZkMigrationState.MIGRATION, ZkMigrationState.POST_MIGRATION)

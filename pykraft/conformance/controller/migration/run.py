@@ -25,10 +25,10 @@ from pykraft.conformance.controller.migration.znodes import Znodes
 from pykraft.conformance.controller.partitions import Partition, partition_with_twins
 from pykraft.conformance.controller.target import BROKER_IDS, RETRY_S, Controller
 from pykraft.conformance.controller.topics import delete_topics
-from pykraft.image.model import ResourceType
-from pykraft.migration_tools.znode_check.facts import Aspect, Facts, acl_path
-from pykraft.migration_tools.znode_check.zookeeper_facts import of_zookeeper
+from pykraft.core.image.model import ResourceType
 from pykraft.protocol.errors import ErrorCode
+from pykraft.toolkit.migration.comparison.znode_check.facts import Aspect, Facts, acl_path
+from pykraft.toolkit.migration.comparison.znode_check.zookeeper_facts import of_zookeeper
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import cluster_znodes
 from pykraft.zookeeper.port import ZooKeeperPort

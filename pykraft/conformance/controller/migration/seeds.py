@@ -8,10 +8,10 @@ from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.image.model import NO_LEADER, Acl, DelegationToken
-from pykraft.migration_tools.znode_check.facts import acl_entry, acl_path, token_fields
+from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.core.image.model import NO_LEADER, Acl, DelegationToken
 from pykraft.protocol.uuids import Uuid, uuid_to_text
+from pykraft.toolkit.migration.comparison.znode_check.facts import acl_entry, acl_path, token_fields
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH
 

@@ -19,9 +19,8 @@ from pykraft.conformance.controller.quorum_requests import log_end
 from pykraft.conformance.controller.situations import unregister
 from pykraft.conformance.controller.topics import create, topic
 from pykraft.conformance.rows import matches
-from pykraft.controller.releases import Release
-from pykraft.image.metadata_version import FEATURE_NAME
-from pykraft.migration_tools.znode_check.facts import SENT_PARTITIONS, Aspect, of_log
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import Feature, Listener
@@ -29,6 +28,7 @@ from pykraft.protocol.messages.create_topics_request import CreatableReplicaAssi
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.uuids import random_uuid
+from pykraft.toolkit.migration.comparison.znode_check.facts import SENT_PARTITIONS, Aspect, of_log
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH
 from pykraft.zookeeper.ops import get_data

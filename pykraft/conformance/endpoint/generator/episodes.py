@@ -14,7 +14,7 @@ from pykraft.conformance.endpoint.generator.defaults import Unusual, without
 from pykraft.conformance.endpoint.generator.requests import TOPICS, RequestBuilder
 from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValues, message, message_in
 from pykraft.conformance.endpoint.outcomes import WAITS, Outcome, is_response, response_of
-from pykraft.log.batch import read_header
+from pykraft.core.log.batch import read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 

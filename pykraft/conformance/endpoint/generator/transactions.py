@@ -13,7 +13,7 @@ from pykraft.conformance.endpoint.generator import batches
 from pykraft.conformance.endpoint.generator.episodes import Recorder
 from pykraft.conformance.endpoint.messages import UNKNOWN_TOPIC_ID, ApiStruct, FieldValues, message
 from pykraft.conformance.endpoint.outcomes import response_of
-from pykraft.log.batch import TRANSACTIONAL_ATTRIBUTE
+from pykraft.core.log.batch import TRANSACTIONAL_ATTRIBUTE
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey

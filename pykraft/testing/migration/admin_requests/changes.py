@@ -17,25 +17,25 @@ from pykraft.broker.metadata.zk_metadata import live_broker
 from pykraft.broker.state import BrokerState
 from pykraft.common.java.znode_paths import is_znode_name
 from pykraft.common.polling import async_poll
-from pykraft.controller.acls import create_acls, delete_acls
-from pykraft.controller.alter_configs import alter_configs, incremental_alter_configs
-from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.election import ElectionType, elect_leaders
-from pykraft.controller.errors import ApiError, default_error
-from pykraft.controller.heartbeats import BrokerHeartbeatManager
-from pykraft.controller.partitions import create_partitions
-from pykraft.controller.quotas import alter_client_quotas, host_names
-from pykraft.controller.reassignment import alter_partition_reassignments, list_partition_reassignments
-from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.scram import alter_user_scram_credentials
-from pykraft.controller.topics import create_topics, delete_topics
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER, ConfigResource, ResourceType
-from pykraft.image.replay import apply_messages
-from pykraft.migration.operations import paths_to_check, repair
-from pykraft.migration.zk_contents import PasswordEncoder
-from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.core.controller.acls import create_acls, delete_acls
+from pykraft.core.controller.alter_configs import alter_configs, incremental_alter_configs
+from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.election import ElectionType, elect_leaders
+from pykraft.core.controller.errors import ApiError, default_error
+from pykraft.core.controller.heartbeats import BrokerHeartbeatManager
+from pykraft.core.controller.partitions import create_partitions
+from pykraft.core.controller.quotas import alter_client_quotas, host_names
+from pykraft.core.controller.reassignment import alter_partition_reassignments, list_partition_reassignments
+from pykraft.core.controller.result import ControllerResult, OperationContext
+from pykraft.core.controller.scram import alter_user_scram_credentials
+from pykraft.core.controller.topics import create_topics, delete_topics
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import NO_LEADER, ConfigResource, ResourceType
+from pykraft.core.image.replay import apply_messages
+from pykraft.core.migration.operations import paths_to_check, repair
+from pykraft.core.migration.zk_contents import PasswordEncoder
+from pykraft.core.migration.zk_planner import ZkPlanner
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker

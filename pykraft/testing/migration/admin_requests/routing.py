@@ -11,16 +11,16 @@ import trio
 from pykraft.broker.controller_client.channel import BACKOFF_S_MAX
 from pykraft.broker.controller_client.forwarder import Forwarder
 from pykraft.broker.server import BrokerServer
-from pykraft.controller.errors import ApiError
-from pykraft.controller.result import Requester
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.result import Requester
 from pykraft.gate import NoResponseError
-from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.protocol.api import ApiKey, api_name, release_apis
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request, encode_response
 from pykraft.server.registry import handler
 from pykraft.testing.migration.admin_requests.changes import OPERATIONS, ZooKeeperChanges
 from pykraft.testing.migration.zookeeper_sessions import ZooKeeperSessions
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode
 
 _AT_THE_CONTROLLER: Final = frozenset(
     {

@@ -20,17 +20,15 @@ from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.server import BrokerServer
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.controller.authorizer import EVERYONE
-from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
-from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import Release
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import ConfigResource, ResourceType
-from pykraft.migration.passwords import password_encoder
-from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
-from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
-from pykraft.migration_tools.setting_readers import AUTHORIZER, SECRET, SUPER_USERS
+from pykraft.core.controller.authorizer import EVERYONE
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import ConfigResource, ResourceType
+from pykraft.core.migration.passwords import password_encoder
+from pykraft.core.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
@@ -39,6 +37,8 @@ from pykraft.testing.migration.admin_requests.changes import ZooKeeperChanges
 from pykraft.testing.migration.admin_requests.routing import Router
 from pykraft.testing.migration.admin_requests.znode_image import ZnodeImage
 from pykraft.testing.migration.zookeeper_sessions import ZooKeeperSessions
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode, mode_of
+from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER, SECRET, SUPER_USERS
 
 SERVED: Final = FORWARDABLE | {
     ApiKey.METADATA,

@@ -9,14 +9,14 @@ from itertools import chain
 from random import Random
 from typing import Final
 
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.errors import ReplayError
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.image.model import ResourceType
-from pykraft.image.replay import apply_messages
-from pykraft.migration.zk_contents import PasswordEncoder, ZkContents, add_partitions, decode_passwords, topic_from
-from pykraft.migration.zk_records import Records, config_records, other_records, topic_records
+from pykraft.core.image.delta import MetadataDelta
+from pykraft.core.image.errors import ReplayError
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.image.model import ResourceType
+from pykraft.core.image.replay import apply_messages
+from pykraft.core.migration.zk_contents import PasswordEncoder, ZkContents, add_partitions, decode_passwords, topic_from
+from pykraft.core.migration.zk_records import Records, config_records, other_records, topic_records
 from pykraft.zookeeper import acl_znodes, paths, znodes
 from pykraft.zookeeper.errors import ZkCode, ZooKeeperError
 from pykraft.zookeeper.fake.server import FakeZooKeeper

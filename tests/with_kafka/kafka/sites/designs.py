@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass
 from itertools import product
 
-from pykraft.migration_tools.links import Link
+from pykraft.toolkit.migration.progress.links import Link
 
 BROKERS = ("broker-1", "broker-2")
 ZOOKEEPER = "zookeeper"

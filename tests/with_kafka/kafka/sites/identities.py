@@ -11,9 +11,9 @@ import trustme
 from cryptography.hazmat.primitives.serialization import PrivateFormat, load_pem_private_key, pkcs12
 from cryptography.x509 import load_pem_x509_certificate
 
-from pykraft.migration_tools.links import Link
-from pykraft.migration_tools.logins import jaas_text
 from pykraft.security.login_contexts import DIGEST_MODULE, PLAIN_MODULE
+from pykraft.toolkit.migration.progress.links import Link
+from pykraft.toolkit.migration.settings.logins import jaas_text
 from tests.security.kdc import REALM, with_keytab
 
 from .designs import BROKERS, DESK, ZOOKEEPER

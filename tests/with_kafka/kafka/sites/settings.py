@@ -4,9 +4,9 @@ from functools import cache
 
 from pykraft.lab.configs import KRAFT_AUTHORIZER, ZK_AUTHORIZER
 from pykraft.lab.ports import HOST, free_port
-from pykraft.migration_tools.logins import jaas_text
 from pykraft.security.login_contexts import PLAIN_MODULE
 from pykraft.security.settings import KRB5_FILE, LOGIN_FILE
+from pykraft.toolkit.migration.settings.logins import jaas_text
 
 from .designs import ZOOKEEPER
 from .identities import PASSWORD

@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from pykraft.common.polling import poll
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import properties_text
@@ -15,7 +16,6 @@ from pykraft.lab.jvm import jvm_command
 from pykraft.lab.nodes import LOST_THREAD
 from pykraft.lab.ports import HOST, is_open
 from pykraft.lab.process import Process
-from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.security.settings import KRB5_FILE, LOGIN_FILE
 from tests.security.kdc import running_kdc
 from tests.support import operating

@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from trio.testing import wait_all_tasks_blocked
 
-from tests.migration.migrating_controller import DUAL_WRITE
+from tests.core.migration.migrating_controller import DUAL_WRITE
 from tests.server.channels import is_sending
 from tests.support.situations import reached
 

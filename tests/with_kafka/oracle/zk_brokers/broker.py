@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import trio
 
-from pykraft.migration.propagator import RequestType
+from pykraft.core.migration.propagator import RequestType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import uuid_to_text

@@ -9,7 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pykraft.migration.propagator import UPDATE_METADATA_VERSION, RequestType
+from pykraft.core.migration.propagator import UPDATE_METADATA_VERSION, RequestType
 from pykraft.protocol.uuids import uuid_to_text
 from tests.support.situations import reached
 from tests.with_kafka.oracle.zk_brokers.process import encoded

@@ -12,27 +12,27 @@ from random import Random
 import trio
 from msgspec.structs import replace
 
-from pykraft.controller.alter_configs import incremental_alter_configs
-from pykraft.controller.alter_partition import alter_partition
-from pykraft.controller.election import elect_leaders
-from pykraft.controller.errors import ApiError
-from pykraft.controller.fencing import process_broker_heartbeat
-from pykraft.controller.migration_differences import DifferencePolicy
-from pykraft.controller.partitions import create_partitions
-from pykraft.controller.reassignment import alter_partition_reassignments
-from pykraft.controller.registration import register_broker
-from pykraft.controller.result import ControllerResult
-from pykraft.controller.topics import create_topics, delete_topics
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.migration.propagator import Propagator
+from pykraft.core.controller.alter_configs import incremental_alter_configs
+from pykraft.core.controller.alter_partition import alter_partition
+from pykraft.core.controller.election import elect_leaders
+from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.fencing import process_broker_heartbeat
+from pykraft.core.controller.migration_differences import DifferencePolicy
+from pykraft.core.controller.partitions import create_partitions
+from pykraft.core.controller.reassignment import alter_partition_reassignments
+from pykraft.core.controller.registration import register_broker
+from pykraft.core.controller.result import ControllerResult
+from pykraft.core.controller.topics import create_topics, delete_topics
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.migration.propagator import Propagator
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.migration.broker_channels import BrokerChannels
-from pykraft.testing import admin
+from pykraft.testing.controllers import admin
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
-from tests.migration.migrating_controller import NODE_ID, Log, make, migrating_controller
+from tests.core.migration.migrating_controller import NODE_ID, Log, make, migrating_controller
 from tests.server.channels import is_sending
 from tests.support.situations import reached
 from tests.with_kafka.oracle.zk_brokers.at_rest import ChecksAtRest

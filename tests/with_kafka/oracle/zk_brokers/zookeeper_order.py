@@ -13,7 +13,7 @@ from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper.errors import ConnectionLossError, ZkCode
 from pykraft.zookeeper.paths import topic_of
 from pykraft.zookeeper.port import failed_index
-from tests.migration.migrating_controller import content
+from tests.core.migration.migrating_controller import content
 from tests.support.situations import reached
 
 

@@ -12,10 +12,10 @@ from pykraft.conformance.controller.histories.contracts.entry import Entry, firs
 from pykraft.conformance.controller.histories.generator.access import QUOTAS
 from pykraft.conformance.controller.histories.state import Subject
 from pykraft.conformance.controller.histories.step import Check, Step, same, same_fields
-from pykraft.controller.acl_filters import AclFilter
-from pykraft.controller.authorizer import AclResourceType
-from pykraft.controller.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism, scram_keys
-from pykraft.image.model import Acl, ScramCredential, ScramKey
+from pykraft.core.controller.acl_filters import AclFilter
+from pykraft.core.controller.authorizer import AclResourceType
+from pykraft.core.controller.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism, scram_keys
+from pykraft.core.image.model import Acl, ScramCredential, ScramKey
 
 _ACL_FIELDS: Final = Acl.__struct_fields__
 

@@ -17,8 +17,8 @@ from pykraft.conformance.controller.histories.contracts.entry import (
 from pykraft.conformance.controller.histories.generator.brokers import offset_before_registration
 from pykraft.conformance.controller.histories.state import Subject
 from pykraft.conformance.controller.histories.step import Check, Step, has, same
-from pykraft.image.metadata_version import FEATURE_NAME
-from pykraft.image.model import NO_LEADER, Endpoint
+from pykraft.core.image.metadata_version import FEATURE_NAME
+from pykraft.core.image.model import NO_LEADER, Endpoint
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import Uuid
 

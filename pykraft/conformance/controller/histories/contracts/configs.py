@@ -16,8 +16,8 @@ from pykraft.conformance.controller.histories.generator.configs import (
 )
 from pykraft.conformance.controller.histories.state import Subject
 from pykraft.conformance.controller.histories.step import Check, Step, same
-from pykraft.controller.alter_configs import OpType
-from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.core.controller.alter_configs import OpType
+from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.records.config_record import ConfigRecord
 

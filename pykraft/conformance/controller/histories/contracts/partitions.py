@@ -19,9 +19,9 @@ from pykraft.conformance.controller.histories.contracts.entry import (
 )
 from pykraft.conformance.controller.histories.state import Subject
 from pykraft.conformance.controller.histories.step import Check, Step, has, same
-from pykraft.controller.alter_partition import TOPIC_IDS_SINCE_VERSION, UNKNOWN_BROKER_EPOCH
-from pykraft.controller.election import ElectionType
-from pykraft.image.model import NO_LEADER, PartitionRegistration
+from pykraft.core.controller.alter_partition import TOPIC_IDS_SINCE_VERSION, UNKNOWN_BROKER_EPOCH
+from pykraft.core.controller.election import ElectionType
+from pykraft.core.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.errors import ErrorCode
 
 NO_PARTITION: Final = "the partition does not exist"

@@ -19,7 +19,7 @@ from pykraft.conformance.controller.histories.contracts.entry import (
 from pykraft.conformance.controller.histories.generator.history import unified
 from pykraft.conformance.controller.histories.state import Subject, topic_configs
 from pykraft.conformance.controller.histories.step import Check, Step, has, same, same_fields
-from pykraft.controller.topics import CONFIGS_SINCE_VERSION, USE_DEFAULT
+from pykraft.core.controller.topics import CONFIGS_SINCE_VERSION, USE_DEFAULT
 
 TOPIC_ID_SINCE_VERSION: Final = 7
 

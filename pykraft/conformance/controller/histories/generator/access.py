@@ -9,10 +9,10 @@ from msgspec.structs import astuple, replace
 
 from pykraft.conformance.controller.histories.generator.configs import UNKNOWN_KEY
 from pykraft.conformance.controller.histories.generator.history import History
-from pykraft.controller.acl_filters import ANY
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.controller.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism
-from pykraft.image.model import Acl
+from pykraft.core.controller.acl_filters import ANY
+from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.core.controller.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism
+from pykraft.core.image.model import Acl
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages import alter_user_scram_credentials_request as scram
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from pykraft.conformance.controller.brokers import UNUSED_PORT
 from pykraft.conformance.controller.histories.generator.history import UNKNOWN_PARTITION, History, Partition
 from pykraft.conformance.controller.target import LOG_DIRS_SINCE_VERSION
-from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.image.model import DIRECTORY_LOST, BrokerRegistration
+from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.core.image.model import DIRECTORY_LOST, BrokerRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import assign_replicas_to_dirs_request as assignment

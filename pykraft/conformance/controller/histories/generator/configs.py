@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from pykraft.conformance.controller.histories.generator.history import History
-from pykraft.controller.alter_configs import OpType
-from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.core.controller.alter_configs import OpType
+from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.messages import alter_configs_request as legacy
 from pykraft.protocol.messages.incremental_alter_configs_request import (
     AlterableConfig,

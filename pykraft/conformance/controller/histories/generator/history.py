@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import (
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.model import (
     BrokerRegistration,
     ConfigResource,
     PartitionRegistration,

@@ -26,9 +26,9 @@ from pykraft.conformance.controller.histories.generator.partitions import (
     reassign_all,
 )
 from pykraft.conformance.controller.histories.generator.steps import Action
-from pykraft.controller.alter_configs import OpType
-from pykraft.controller.election import ElectionType
-from pykraft.image.model import DIRECTORY_LOST, ConfigResource, PartitionRegistration, ResourceType
+from pykraft.core.controller.alter_configs import OpType
+from pykraft.core.controller.election import ElectionType
+from pykraft.core.image.model import DIRECTORY_LOST, ConfigResource, PartitionRegistration, ResourceType
 
 CLEAN: Final = {MIN_ISR: "1", UNCLEAN: "false"}
 """Kafka's default topic configs for elections. They are set explicitly, because the target may have other defaults."""

@@ -8,13 +8,13 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from pykraft.conformance.controller.histories.generator.history import TIMEOUT_MS, UNKNOWN_PARTITION, History, Partition
-from pykraft.controller.alter_partition import (
+from pykraft.core.controller.alter_partition import (
     BROKER_EPOCHS_SINCE_VERSION,
     TOPIC_IDS_SINCE_VERSION,
     UNKNOWN_BROKER_EPOCH,
 )
-from pykraft.controller.election import ElectionType
-from pykraft.image.model import LeaderRecoveryState, PartitionRegistration, TopicImage
+from pykraft.core.controller.election import ElectionType
+from pykraft.core.image.model import LeaderRecoveryState, PartitionRegistration, TopicImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages import alter_partition_reassignments_request as reassignment
 from pykraft.protocol.messages import alter_partition_request as alteration

@@ -33,8 +33,8 @@ from pykraft.conformance.endpoint.messages import (
     message_with,
 )
 from pykraft.conformance.endpoint.outcomes import WAITS, Outcome, is_response
+from pykraft.core.log.batch import TRANSACTIONAL_ATTRIBUTE
 from pykraft.journal.request import error_names
-from pykraft.log.batch import TRANSACTIONAL_ATTRIBUTE
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import ZERO_UUID

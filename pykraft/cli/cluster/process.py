@@ -1,0 +1,169 @@
+"""Runs the cluster of `pykraft cluster`, with its request journal, HTTP control interface and web UI."""
+
+from __future__ import annotations
+
+import argparse
+import tempfile
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from pykraft.cli.controller import read_token
+from pykraft.cli.shared.signals import until_signal
+from pykraft.config.properties import properties_text
+from pykraft.faults.plan import check_plan, planned_rules
+from pykraft.journal.file import JournalFile
+from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
+from pykraft.server.events import Emit
+from pykraft.server.node import Node
+from pykraft.testing.clusters.cluster_handle import Cluster, faults_of
+from pykraft.testing.clusters.cluster_topics import StartTopic
+
+CHECK_INTERVAL_S: Final = 1.0
+
+
+async def serve(options: argparse.Namespace, emit: Emit) -> None:
+    """Run the cluster until SIGTERM or SIGINT."""
+    async with until_signal() as nursery:
+        nursery.start_soon(run_cluster, options, emit, _keep)
+
+
+async def _keep(cluster: Cluster) -> None:
+    await trio.sleep_forever()
+
+
+async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cluster], Awaitable[None]]) -> None:
+    """Run the cluster until `use` returns. Optional features are imported only if the options enable them."""
+    token = read_token(options.control_token)
+    check_plan(options.faults)
+    with ExitStack() as stack:
+        directory, sink = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="pykraft-"))), None
+        if options.journal:
+            sink = stack.enter_context(closing(JournalFile(options.journal, "controller")))
+        journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
+        started: list[Cluster] = []
+
+        async def note_and_use(cluster: Cluster) -> None:
+            started.append(cluster)
+            await use(cluster)
+
+        run = partial(_run, options, directory, journal, token, note_and_use)
+        if options.ui is None:
+            await run(emit)
+        else:
+            from pykraft.toolkit.ui.page_process import run_with_pages
+
+            await run_with_pages(
+                "pykraft",
+                options.ui,
+                journal,
+                run,
+                emit,
+                lambda: faults_of(started[0]).clients_view() if started else None,
+            )
+
+
+async def _run(
+    options: argparse.Namespace,
+    directory: Path,
+    journal: Journal,
+    token: str | None,
+    use: Callable[[Cluster], Awaitable[None]],
+    emit: Emit,
+    on_start: Callable[[Node], None] | None = None,
+) -> None:
+    is_ready = False
+
+    def emit_after_ready(event: str, **fields: object) -> None:
+        if is_ready and event != "ready":  # Programs read the addresses from the first line, and from no other.
+            emit(event, **fields)
+
+    cluster = _assemble(options, directory, journal, emit_after_ready, on_start)
+    started, reported = trio.Event(), {}
+    try:
+        with planned_rules(options.faults, cluster.rules):
+            async with trio.open_nursery() as nursery:
+                if options.control:
+                    from pykraft.testing.http.brokers import BROKERS
+                    from pykraft.testing.http.records import RECORDS
+                    from pykraft.testing.http.serve import ControlSettings, open_control
+
+                    control = await open_control(ControlSettings(options.control.host, options.control.port, token))
+                    nursery.start_soon(partial(control.serve, cluster, BROKERS, RECORDS, started=started))
+                    reported = control.reported
+                await trio.to_thread.run_sync(cluster.start)
+                if options.security:
+                    reported = {**_for_clients(cluster, directory), **reported}
+                emit("ready", **_description(cluster), topics=[each.name for each in options.topic], **reported)
+                is_ready = True
+                started.set()
+                nursery.start_soon(_check, cluster)
+                await use(cluster)
+                nursery.cancel_scope.cancel()
+    finally:
+        with trio.CancelScope(shield=True):
+            is_ready = False
+            await trio.to_thread.run_sync(cluster.stop)
+
+
+async def _check(cluster: Cluster) -> None:
+    while True:
+        await trio.sleep(CHECK_INTERVAL_S)
+        cluster.check()
+
+
+def _assemble(
+    options: argparse.Namespace, directory: Path, journal: Journal, emit: Emit, on_start: Callable[[Node], None] | None
+) -> Cluster:
+    given = {"brokers": options.broker_ids or options.brokers, "stored_bytes_max": options.max_stored_bytes}
+    given |= {"release": options.release, "shape": options.shape, "log_dirs": options.log_dirs}
+    return Cluster(
+        directory,
+        dict(options.override),
+        controllers=options.controllers,
+        cluster_id=options.cluster_id,
+        host=options.host,
+        advertised_host=options.advertised_host,
+        port=_first_or_all(options.port),
+        advertised_port=options.advertised_port and _first_or_all(options.advertised_port),
+        racks=options.racks,
+        bootstrap_port=options.bootstrap_port,
+        authorizer=options.authorizer,
+        security=options.security,
+        kafka_defaults=options.kafka_defaults,
+        topics=[StartTopic(*each) for each in options.topic],
+        journal=journal,
+        emit=emit,
+        on_start=on_start,
+        **{name: value for name, value in given.items() if value is not None},
+    )
+
+
+def _first_or_all(ports: list[int]) -> int | list[int]:
+    return ports[0] if len(ports) == 1 else ports
+
+
+def _for_clients(cluster: Cluster, directory: Path) -> dict[str, Any]:
+    """Return the settings of each kind of client, and write the files that Kafka's tools and kcat read."""
+    settings = {client: cluster.client_settings(client) for client in ("java", "librdkafka", "kafka-python")}
+    files = {client: directory / f"{client}.properties" for client in ("java", "librdkafka")}
+    files["java"].write_text(properties_text(settings["java"]), encoding="ascii")
+    lines = (f"{key}={value}\n" for key, value in settings["librdkafka"].items())
+    files["librdkafka"].write_text("".join(lines), encoding="utf-8")
+    return {"client_settings": settings, "client_files": {client: str(path) for client, path in files.items()}}
+
+
+def _description(cluster: Cluster) -> dict[str, object]:
+    return {
+        "bootstrap_servers": cluster.bootstrap_servers,
+        "listeners": cluster.listeners,
+        "cluster_id": cluster.cluster_id,
+        "brokers": [{"id": key, "address": each.address, "rack": each.rack} for key, each in cluster.brokers.items()],
+        "voters": cluster.voters,
+        "down": [key for key, each in cluster.brokers.items() if not each.running],
+        "left_out": cluster.left_out,
+    }

@@ -1,0 +1,9 @@
+"""The pure controller: state and an event go in, records and effects come out. `pykraft.server` runs it.
+
+* `log` stores the metadata log, and `raft` elects a leader and replicates the log.
+* `image` replays the records into the cluster's metadata.
+* `controller` decides what each request does to that metadata.
+* `migration` takes a cluster over from ZooKeeper, and plans the dual writes.
+
+Only `log` does IO, and only on the disk.
+"""

@@ -1,0 +1,1 @@
+"""The fixture of a whole cluster, whose in-memory brokers serve Kafka clients."""

@@ -1,0 +1,108 @@
+"""Manages a test cluster's injected faults and chaos runs, on behalf of `Cluster` and the CLI.
+
+The modules for chaos runs and the web UI are imported lazily, which saves `pykraft cluster` about 30 ms and 2 MB.
+"""
+
+from __future__ import annotations
+
+import random
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from pykraft.broker.state import SimulatedBrokerError
+from pykraft.common import real_time
+from pykraft.faults.errors import FaultError
+from pykraft.testing.clusters.chaos.application import Application
+from pykraft.testing.clusters.chaos.effects import FaultEffects
+from pykraft.testing.clusters.chaos.injector import FaultInjector, InjectedFault
+from pykraft.testing.clusters.chaos.options import ChaosOptions
+from pykraft.testing.clusters.cluster_brokers import ClusterBrokers
+from pykraft.testing.controllers.quorum_handle import Quorum
+from pykraft.testing.errors import ControllerError
+
+if TYPE_CHECKING:
+    from pykraft.testing.clusters.chaos.run import ChaosDriver
+    from pykraft.toolkit.ui.clients_view import ClientsView
+
+SEEDS_DRAWN: Final = 1_000_000
+
+
+class ClusterFaults:
+    """Owns a cluster's fault injector between `open` and `close`, and keeps the latest chaos run for the web UI."""
+
+    def __init__(
+        self, quorum: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None], *, has_bootstrap: bool
+    ) -> None:
+        self.started_s = real_time.time()
+        """The time from which the web UI shows client activity, as long as no chaos run has started."""
+        self._quorum, self._brokers, self._has_bootstrap = quorum, brokers, has_bootstrap
+        self._wait_for_metadata = wait_for_metadata
+        self._injector: FaultInjector | None = None
+        self._latest_run: ChaosDriver | None = None
+        self._is_open = False
+        self._lock = threading.Lock()
+
+    def open(self) -> None:
+        """Start accepting faults. The cluster calls this when its brokers start."""
+        self._is_open = True
+
+    def close(self) -> None:
+        """Abandon all faults, because the cluster stops."""
+        with self._lock:
+            injector, self._injector, self._is_open = self._injector, None, False
+        if injector is not None:
+            injector.close()
+
+    def injector(self) -> FaultInjector:
+        """Return the injector of the running cluster. Raises ControllerError."""
+        with self._lock:
+            if not self._is_open:
+                raise ControllerError("the cluster has stopped; start() starts it again")
+            if self._injector is None:
+                self._injector = FaultInjector(FaultEffects(self._quorum, self._brokers, self._wait_for_metadata))
+            return self._injector
+
+    @property
+    def injected(self) -> list[InjectedFault]:
+        """The faults since the cluster's start, oldest first."""
+        return [] if self._injector is None else self._injector.faults
+
+    def end_all(self) -> None:
+        """End all faults."""
+        if self._injector is not None:
+            self._injector.end_all()
+
+    def chaos_driver(self, options: ChaosOptions, application: Application | None = None) -> ChaosDriver:
+        """Choose the schedule of a chaos run, and return the run's driver without starting it. Raises FaultError."""
+        from pykraft.testing.clusters.chaos.run import ChaosDriver, chosen_schedule
+
+        seed, source = options.seed, options.schedule
+        if source is None and seed is None:
+            seed = random.randrange(SEEDS_DRAWN)
+        schedule = chosen_schedule(
+            self._brokers,
+            seed or 0,
+            source,
+            options.duration_s,
+            recreate_topics=options.recreate_topics,
+            controllers=len(self._quorum.controllers),
+            instances=options.instances,
+            session_timeout_s=self._quorum.broker_session_timeout_ms / 1000,
+        )
+        if schedule.moves_ports and not self._has_bootstrap:
+            raise FaultError(f"{schedule.name} moves brokers to other ports: start the cluster with bootstrap_port=0")
+        schedule = schedule.with_restarts(options.restarts)
+        self._latest_run = ChaosDriver(self.injector(), self._brokers, schedule, seed, options, application)
+        return self._latest_run
+
+    def clients_view(self) -> ClientsView | None:
+        """Return the data for the web UI's clients page, or None while the brokers' thread does not run."""
+        from pykraft.testing.clusters.chaos.cluster_view import clients_view
+
+        with suppress(trio.RunFinishedError, trio.Cancelled, SimulatedBrokerError):
+            return self._brokers.call(clients_view, self._brokers, self.injected, self._latest_run, self.started_s)
+        return None

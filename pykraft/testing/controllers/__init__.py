@@ -1,0 +1,1 @@
+"""The fixtures of a controller and of a quorum: their handles, threads, set-up calls and waits."""

@@ -1,0 +1,1 @@
+"""The fixture that serves a recorded metadata log to brokers."""

@@ -1,0 +1,1 @@
+"""Checks that a log is intact, and that its copies on several nodes agree."""

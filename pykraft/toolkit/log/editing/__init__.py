@@ -1,0 +1,1 @@
+"""Writes edited and anonymised copies of logs and journals."""

@@ -1,0 +1,1 @@
+"""Turns single records and images into text and JSON, and hides their secrets."""

@@ -1,0 +1,123 @@
+"""Finds the metadata logs and the disks in the arguments of a recovery: surveys, directories and archives."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from pykraft.core.image.model import DIRECTORY_UNASSIGNED
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.protocol.uuids import Uuid
+from pykraft.toolkit.log.checks.copies import log_directory
+from pykraft.toolkit.log.errors import NotALogError
+from pykraft.toolkit.log.files.locate import SAVED_MARK, SURVEY_NAME
+from pykraft.toolkit.log.files.reader import StoredLog
+from pykraft.toolkit.log.files.text.source import require_binary
+from pykraft.toolkit.log.origins import is_copy, shown_path
+from pykraft.toolkit.log.recovery.data_directories import data_directories, searched_directories
+from pykraft.toolkit.log.recovery.errors import RecoveryError
+from pykraft.toolkit.log.recovery.survey import Disk, Replica
+from pykraft.toolkit.log.recovery.survey_file import read_survey, surveys_below, unpack
+
+
+class Inputs(msgspec.Struct):
+    """The inputs of a recovery: the surviving copies of the metadata log, their names, and the nodes' disks."""
+
+    logs: list[StoredLog] = []
+    names: list[str] = []
+    directories: dict[Path, str] = {}
+    """The data directories that are still to be surveyed, each with the name of the input that holds it."""
+    surveyed: list[Disk] = []
+    lost_brokers: Sequence[int] = ()
+    """The brokers named with `--lost-broker`. Any of their data that is not among the inputs is treated as lost."""
+    unchecked_brokers: Sequence[int] = ()
+    """The brokers named with `--unchecked-broker`. The log's ISRs are trusted for partitions that only they have."""
+
+    @classmethod
+    def at(
+        cls,
+        paths: Sequence[Path],
+        opened: Callable[[Path], StoredLog],
+        lost_brokers: Sequence[int],
+        unchecked_brokers: Sequence[int],
+    ) -> Inputs:
+        """Collect the metadata logs, survey files and data directories in `paths`.
+
+        Not every path needs to have a metadata log. Raises PykraftError, OSError.
+        """
+        inputs = cls(lost_brokers=lost_brokers, unchecked_brokers=unchecked_brokers)
+        named = [(unpack(path), str(shown_path(path))) for path in paths]
+        held = {path: [*surveys_below(path)] for path, _ in named}
+        named += [(unpack(file), str(shown_path(file))) for files in held.values() for file in files]
+        for path, name in named:
+            directories = [path] if (path / SURVEY_NAME).exists() else [*data_directories(path)]
+            for data in directories:
+                if survey := read_survey(data):
+                    inputs.surveyed += survey.disks
+                else:
+                    inputs.directories[data.resolve()] = name
+            if held.get(path) and not directories:
+                directories = [directory for directory, _ in searched_directories(path)]
+            if not directories or any(map(_has_log, directories)):
+                inputs._add_log(opened(path), name)
+        if not inputs.logs:
+            for path, name in named:
+                if is_copy(path):  # In an archive, a log may have been renamed or put beside its data directory.
+                    with suppress(NotALogError):
+                        inputs._add_log(opened(path), name)
+        if not inputs.logs:
+            raise NotALogError(f"no input has a {METADATA_DIRECTORY}: also name a node's metadata.log.dir")
+        return inputs
+
+    def _add_log(self, log: StoredLog, name: str) -> None:
+        require_binary(log.root, "a recovery")
+        log.require_no_doubt("a recovery could lose records")
+        self.logs.append(log)
+        self.names.append(name)
+        data = log_directory(log).parent
+        if (data / "meta.properties").exists() and not (data / SURVEY_NAME).exists():
+            self.directories[data.resolve()] = name
+
+
+def _has_log(directory: Path) -> bool:
+    patterns = f"{METADATA_DIRECTORY}/*[0-9]*", "[0-9]*.log", "[0-9]*.checkpoint"
+    return any(SAVED_MARK not in path.name for pattern in patterns for path in directory.glob(pattern))
+
+
+def without_repetitions(disks: Sequence[Disk]) -> list[Disk]:
+    """Deduplicate disks and replicas that appear in several inputs. Raises RecoveryError if their states differ."""
+    seen: dict[tuple[int, str, Uuid | None], Replica] = {}
+
+    def is_new(replica: Replica) -> bool:
+        if not replica.segments:
+            return True
+        first = seen.setdefault((replica.broker, replica.name, replica.topic_id), replica)
+        if first is not replica and (first.served, first.end_offset) != (replica.served, replica.end_offset):
+            raise RecoveryError(
+                f"{first.directory} and {replica.directory} are different states of broker {replica.broker}'s"
+                " replica: name only the directories that the broker will start with, or their latest survey"
+            )
+        if len({first.directory_id, replica.directory_id} - {DIRECTORY_UNASSIGNED}) > 1:
+            raise RecoveryError(
+                f"broker {replica.broker} has {first.directory} and {replica.directory} on two disks: move one of them"
+                " out of the log.dirs, and survey again"
+            )
+        return first is replica
+
+    by_path: dict[tuple[int, str], Disk] = {}
+    for disk in disks:
+        other = by_path.get((disk.node_id, disk.path), disk)
+        if _state(other) != _state(disk):
+            raise RecoveryError(
+                f"the inputs have different states of {disk.path} on node {disk.node_id}: name only its latest survey"
+            )
+        by_path[disk.node_id, disk.path] = disk
+    return [replace(disk, replicas=tuple(filter(is_new, disk.replicas))) for disk in by_path.values()]
+
+
+def _state(disk: Disk) -> list[tuple[object, ...]]:
+    return [(replica.name, replica.topic_id, replica.served, replica.end_offset) for replica in disk.replicas]

@@ -1,0 +1,220 @@
+"""Compares an observation of a cluster with its baseline. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+import msgspec
+
+from pykraft.common.wording import some
+from pykraft.config.kafka_config import listener_prefix
+from pykraft.core.controller.secrets import HIDDEN
+from pykraft.toolkit.migration.behaviour.observation import UNKNOWN_OFFSET, Aspect, EndOffsets, Facts, Observation
+from pykraft.toolkit.migration.codes import Code
+from pykraft.toolkit.migration.findings import finding_id
+from pykraft.toolkit.migration.settings import setting_readers as readers
+
+VALUE_CHARS_MAX: Final = 200
+
+EXPECTED_BROKER_CONFIGS: Final = (
+    "process.roles", "node.id", "broker.id", "broker.id.generation.enable", "reserved.broker.max.id",
+    "controller.listener.names", "controller.quorum.*", "sasl.mechanism.controller.protocol",
+    "listener.security.protocol.map", "listeners", "advertised.listeners", "control.plane.listener.name",
+    "inter.broker.protocol.version", "zookeeper.*", "authorizer.zookeeper.*", "password.encoder.*",
+)  # fmt: skip
+"""The broker configs that a migration is expected to change. Client listeners are compared separately."""
+_CONTROLLER_GROUPS: Final = (readers.DECISIONS, readers.TOPICS, readers.ACCESS)
+
+
+class Difference(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An observed value, such as a topic config, that differs from the pre-migration baseline.
+
+    `before` or `now` is None if the value did not exist at that time. `brokers` has the KRaft-mode brokers with the
+    value `now`, if others have another value.
+    """
+
+    aspect: str
+    subject: str
+    key: str
+    before: str | None
+    now: str | None
+    brokers: tuple[int, ...] = ()
+
+    @property
+    def id(self) -> str:
+        """The id by which a plan accepts this difference, such as `changed:topic-config:orders:retention.ms`."""
+        id_ = finding_id(f"{Code.CHANGED}:{self.aspect}", self.subject)
+        return finding_id(id_, self.key) if self.key else id_
+
+    @property
+    def name(self) -> str:
+        return _RULES[Aspect(self.aspect)].name.format(subject=self.subject, key=self.key)
+
+    @property
+    def change(self) -> str:
+        where = f" on broker {some(self.brokers)}" if self.brokers else ""
+        return f"was {_shown(self.before)} and is now {_shown(self.now)}{where}"
+
+
+class _Rule(NamedTuple):
+    """How one aspect of a cluster, such as its ACLs, is compared with the baseline.
+
+    Unless `all_subjects` or `all_keys` is set, only the subjects or keys that both observations have are compared.
+    """
+
+    name: str
+    all_subjects: bool = False
+    all_keys: bool = False
+
+
+_RULES: Final = {
+    Aspect.ADDRESS: _Rule("the address {key} of broker {subject}", all_keys=True),
+    Aspect.TOPIC: _Rule("the {key} of topic {subject}"),
+    Aspect.REPLICAS: _Rule("the replica list of {subject}-{key}"),
+    Aspect.END_OFFSET: _Rule("the end offset of {subject}-{key}"),
+    Aspect.TOPIC_CONFIG: _Rule("{key} of topic {subject}", all_keys=True),
+    Aspect.TOPIC_DEFAULT: _Rule("the topics' default of {subject}"),
+    Aspect.BROKER_CONFIG: _Rule("{subject} of broker {key}"),
+    Aspect.CONTROLLER_CONFIG: _Rule("{subject} of the controller"),
+    Aspect.ACL: _Rule("the ACL {key} on {subject}", all_subjects=True, all_keys=True),
+    Aspect.QUOTA: _Rule("the quota {key} of {subject}", all_subjects=True, all_keys=True),
+    Aspect.SCRAM: _Rule("the {key} credential of user {subject}", all_subjects=True, all_keys=True),
+    Aspect.RESPONSE: _Rule("the response to {subject}"),
+}
+_PLAIN_ASPECTS: Final = (
+    Aspect.RESPONSE,
+    Aspect.ADDRESS,
+    Aspect.ACL,
+    Aspect.QUOTA,
+    Aspect.SCRAM,
+    Aspect.TOPIC_DEFAULT,
+    Aspect.TOPIC_CONFIG,
+    Aspect.REPLICAS,
+)
+
+
+def differences(before: Observation, now: Observation) -> list[Difference]:
+    """Return the differences in the aspects that both observations have, the gravest first.
+
+    A new topic or broker is no difference, and neither is an end offset that has risen.
+    """
+    found = [*_fallen(before.end_offsets, now.end_offsets), *_topics(before, now)]
+    known = set_before(before, now)
+    found += (each for each in _controller(before, now) if each not in known)
+    found += _brokers(before.facts.get(Aspect.BROKER_CONFIG, {}), now.facts.get(Aspect.BROKER_CONFIG, {}))
+    for aspect in _PLAIN_ASPECTS:
+        if aspect in before.facts:
+            found += _on_any_broker(aspect, before.facts[aspect], now)
+    return found
+
+
+def _on_any_broker(aspect: Aspect, before: Facts, now: Observation) -> Iterator[Difference]:
+    """Yield each difference in an aspect once, and name its brokers unless all KRaft-mode brokers have it."""
+    holders: dict[Difference, list[int]] = {}
+    if aspect in now.facts:
+        holders = {difference: [] for difference in _compared(aspect, before, now.facts[aspect])}
+    for broker_id, facts in now.access_by_broker.items():
+        if aspect in facts:
+            for difference in _compared(aspect, before, facts[aspect]):
+                holders.setdefault(difference, []).append(broker_id)
+    for difference, brokers in holders.items():
+        is_everywhere = len(brokers) == len(now.access_by_broker)
+        yield difference if is_everywhere else msgspec.structs.replace(difference, brokers=tuple(brokers))
+
+
+def set_before(before: Observation, now: Observation) -> list[Difference]:
+    """Return the config differences between controller and brokers that the baseline already had."""
+    known = set(_controller(before, before))
+    return [each for each in _controller(before, now) if each in known]
+
+
+def recreated_topics(before: Observation, now: Observation) -> set[str]:
+    """Return the names of the topics that have another topic id than in the baseline."""
+    return {each.subject for each in _topics(before, now) if each.key == "id" and each.now}
+
+
+def latest_offsets(before: Observation, now: Observation) -> dict[str, EndOffsets]:
+    """Return the end offsets for the next comparison: those of `now`, or of `before` where `now` has none."""
+    latest = dict(before.end_offsets)
+    for name, topic in now.end_offsets.items():
+        old = latest.get(name)
+        if old is not None and old.topic_id == topic.topic_id and UNKNOWN_OFFSET in topic.offsets:
+            known = dict(enumerate(old.offsets))
+            offsets = [known.get(at, new) if new == UNKNOWN_OFFSET else new for at, new in enumerate(topic.offsets)]
+            latest[name] = EndOffsets(topic.topic_id, offsets)
+        else:
+            latest[name] = topic
+    return latest
+
+
+def _compared(aspect: Aspect, before: Facts, now: Facts) -> Iterator[Difference]:
+    rule = _RULES[aspect]
+    for subject in sorted(before.keys() | now.keys() if rule.all_subjects else before.keys() & now.keys()):
+        old, new = before.get(subject, {}), now.get(subject, {})
+        if old != new:
+            for key in sorted(old.keys() | new.keys() if rule.all_keys else old.keys() & new.keys()):
+                if old.get(key) != new.get(key):
+                    yield Difference(aspect, subject, key, old.get(key), new.get(key))
+
+
+def _fallen(before: Mapping[str, EndOffsets], now: Mapping[str, EndOffsets]) -> Iterator[Difference]:
+    for name, old in before.items():
+        new = now.get(name)
+        if new is not None and (new.topic_id == old.topic_id or not old.topic_id):
+            for number, (was, offset) in enumerate(zip(old.offsets, new.offsets, strict=False)):
+                if UNKNOWN_OFFSET < offset < was:
+                    yield Difference(Aspect.END_OFFSET, name, str(number), str(was), str(offset))
+
+
+def _topics(before: Observation, now: Observation) -> Iterator[Difference]:
+    if Aspect.TOPIC not in before.facts or Aspect.TOPIC not in now.facts:
+        return
+    old, new = before.facts[Aspect.TOPIC], now.facts[Aspect.TOPIC]
+    for name in sorted(old.keys() - new.keys()):
+        yield Difference(Aspect.TOPIC, name, "id", old[name]["id"], None)
+    yield from (each for each in _compared(Aspect.TOPIC, old, new) if each.before)  # A topic may get its first id.
+
+
+def _brokers(before: Facts, now: Facts) -> Iterator[Difference]:
+    """Yield the changed broker configs. Ids begin with the config name, so one prefix accepts it for all brokers."""
+    for broker in sorted(before.keys() & now.keys()):
+        old, new = before[broker], now[broker]
+        control_plane = old.get(readers.CONTROL_PLANE_LISTENER)
+        for key, value in old.items():
+            is_control_plane = control_plane and key.startswith(listener_prefix(control_plane))
+            if _meaning(value) != _meaning(new.get(key, "")) and not is_control_plane and not _is_expected(key):
+                yield Difference(Aspect.BROKER_CONFIG, key, broker, value, new.get(key))
+
+
+def _controller(before: Observation, now: Observation) -> Iterator[Difference]:
+    """Yield a difference for each KRaft controller setting whose value matches no broker's in the baseline.
+
+    Every broker's value is acceptable, because any broker could have been the ZooKeeper-mode controller. Only the
+    settings in `_CONTROLLER_GROUPS` are compared, without hidden values and settings that no broker had.
+    """
+    brokers = before.facts.get(Aspect.BROKER_CONFIG, {})
+    for config in now.facts.get(Aspect.CONTROLLER_CONFIG, {}).values():
+        for key, value in sorted(config.items()):
+            values = sorted({each[key] for each in brokers.values() if key in each})
+            if not values or HIDDEN in (value, *values) or readers.group_of(key) not in _CONTROLLER_GROUPS:
+                continue
+            if _meaning(value) not in map(_meaning, values):
+                yield Difference(Aspect.CONTROLLER_CONFIG, key, "", " or ".join(values), value)
+
+
+def _meaning(value: str) -> str:
+    return readers.STANDARD_AUTHORIZER if value == readers.ACL_AUTHORIZER else value
+
+
+@lru_cache(maxsize=4096)
+def _is_expected(key: str) -> bool:
+    return any(fnmatchcase(key, pattern) for pattern in EXPECTED_BROKER_CONFIGS)
+
+
+def _shown(value: str | None) -> str:
+    if value is None:
+        return "absent"
+    return value[:VALUE_CHARS_MAX] + "…" if len(value) > VALUE_CHARS_MAX else value or "empty"

@@ -1,0 +1,1 @@
+"""Compares ZooKeeper with the metadata log, and judges the differences."""

@@ -1,0 +1,1 @@
+"""Changes the cluster: runs a node's commands, moves leaderships, and hands ZooKeeper back."""

@@ -1,0 +1,1 @@
+"""Decides the next step of a migration, or words the reasons to wait. Pure."""

@@ -1,0 +1,1 @@
+"""Reads what the running brokers and controllers know, and finds where they lag or differ."""

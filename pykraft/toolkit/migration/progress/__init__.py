@@ -1,0 +1,1 @@
+"""Where a migration stands and what the operator does next: `migration status` and `migration wait`."""

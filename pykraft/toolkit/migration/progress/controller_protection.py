@@ -1,0 +1,85 @@
+"""Asks the active controller whether it enforces the cluster's ACLs and protects new znodes, for the status."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from msgspec.structs import replace
+
+from pykraft.client.quorum import NodeClient
+from pykraft.client.zk_reader import has_acls
+from pykraft.core.controller.configs.effective import ConfigSource
+from pykraft.core.image.model import ResourceType, ZkMigrationState
+from pykraft.core.migration.protection import AUTHORIZER, SET_ACL, missing_settings
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
+from pykraft.protocol.messages.describe_acls_response import DescribeAclsResponseData
+from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
+from pykraft.protocol.messages.describe_configs_response import DescribeConfigsResponseData
+from pykraft.toolkit.migration.findings import Acceptances, blocker, blockers
+from pykraft.toolkit.migration.log_history.leaders_log import CONTROLLER_TIMEOUT_S, LeadersLog
+from pykraft.toolkit.migration.progress.status import StatusFacts, has_wrong_zookeeper
+from pykraft.toolkit.migration.settings.controller_settings import PROTECTION_CODES
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.acls import is_protected
+from pykraft.zookeeper.ops import protection_of_brokers
+from pykraft.zookeeper.port import ReadError, ZooKeeperPort
+
+_ANY: Final = 1
+_ACLS_OF_NOBODY: Final = DescribeAclsRequestData(_ANY, None, _ANY, "User:", None, _ANY, _ANY)
+
+
+async def with_protection_checked(
+    facts: StatusFacts, log: LeadersLog, port: ZooKeeperPort | None, acceptances: Acceptances
+) -> StatusFacts:
+    """Return `facts` with a blocker for each protecting setting that the active controller lacks.
+
+    Raises NodeRequestError, ZooKeeperError.
+    """
+    is_copied = facts.image.zk_migration_state is ZkMigrationState.MIGRATION
+    is_before_copy = facts.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
+    if not (is_copied or is_before_copy) or has_wrong_zookeeper(facts):
+        return facts
+    are_acls_stored = bool(facts.image.acls) if is_copied else port is not None and await has_acls(port)
+    are_znodes_protected = port is not None and await protection_of_brokers(port) is not None
+    if not (are_acls_stored or are_znodes_protected):
+        return facts
+    async with log.search.connected(CONTROLLER_TIMEOUT_S) as (node, quorum):
+        given = await _described_keys(node, quorum.leader_id)
+        if given is None:
+            given = await _evident_keys(node, port)
+    found = acceptances.apply(
+        [
+            blocker(PROTECTION_CODES[each], "the active controller", each.problem, each.remedy)
+            for each in missing_settings(given, has_acls=are_acls_stored, has_protected_znodes=are_znodes_protected)
+        ]
+    )
+    if is_copied:
+        return replace(facts, hazards=[*found, *facts.hazards])
+    reasons = [f"{each.subject} {each.problem}; {each.remedy} (id: {each.id})" for each in blockers(found)]
+    return replace(facts, copy_failure=". In addition, ".join(filter(None, [*reasons, facts.copy_failure])) or None)
+
+
+async def _described_keys(node: NodeClient, node_id: int) -> Collection[str] | None:
+    """Return those of the two keys that the controller's file sets, or None if the controller does not tell."""
+    if not node.supports(ApiKey.DESCRIBE_CONFIGS, 4):
+        return None
+    resource = DescribeConfigsResource(ResourceType.BROKER, str(node_id), [AUTHORIZER.key, SET_ACL.key])
+    results = (await node.ask(DescribeConfigsRequestData([resource]), DescribeConfigsResponseData)).results
+    if not results or results[0].error_code:
+        return None
+    return {each.name for each in results[0].configs if each.config_source != ConfigSource.DEFAULT_CONFIG}
+
+
+async def _evident_keys(node: NodeClient, port: ZooKeeperPort | None) -> Collection[str]:
+    """Return the keys that a controller must have, judging by its response to DescribeAcls and by /migration."""
+    keys = set()
+    if (await node.ask(_ACLS_OF_NOBODY, DescribeAclsResponseData)).error_code != ErrorCode.SECURITY_DISABLED:
+        keys.add(AUTHORIZER.key)
+    if port is not None:
+        (acls,) = await port.read_acls([paths.MIGRATION])
+        if isinstance(acls, ReadError) or is_protected(acls):
+            keys.add(SET_ACL.key)
+    return keys

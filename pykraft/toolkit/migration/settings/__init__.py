@@ -1,0 +1,1 @@
+"""What the settings of brokers and controllers mean for a migration. Pure, apart from reading certificates."""

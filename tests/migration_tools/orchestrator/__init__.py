@@ -1,1 +1,0 @@
-"""Tests of pykraft.migration_tools.orchestrator."""

@@ -1,0 +1,171 @@
+"""Tests `pykraft log survey`, which summarizes a node's data directories in a file for `log recover`."""
+
+import fcntl
+import gzip
+import json
+import shutil
+import stat
+import subprocess
+import zipfile
+from itertools import accumulate, groupby
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pykraft.core.log.batch import encode_batch
+from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.toolkit.log.recovery.segment_reader import read_segment
+from tests.support.command import PYKRAFT
+from tests.toolkit.log.disks import write_replica, write_segment
+from tests.toolkit.log.logs import Log, topic, topic_id
+from tests.toolkit.log.recovery_operator import log_command, output_of
+
+
+@pytest.fixture
+def brokers(tmp_path, monkeypatch):
+    """Create two brokers' data directories: `b1` with the metadata log and one message, `b2` with two messages."""
+    monkeypatch.chdir(tmp_path)
+    batches = [encode_batch([b"secret"], base_offset=offset, leader_epoch=0, timestamp_ms=1) for offset in (0, 1)]
+    for node in (1, 2):
+        data = write_replica(Path(f"b{node}"), "a-0", topic_id("a"), batches[:node], [(0, 0)]).parent
+        write_meta_properties(data, MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", node))
+    Log(Path("b1", METADATA_DIRECTORY), (1, 2)).add(FeatureLevelRecord("metadata.version", 25), *topic("a", [1, 2]))
+
+
+def recover(*inputs):
+    shutil.rmtree("new", ignore_errors=True)
+    return log_command("recover", *inputs, "--to=new", "--node-id=9", "--json")
+
+
+def members(path):
+    with zipfile.ZipFile(path) as archive:
+        return {name: archive.read(name) for name in archive.namelist()}
+
+
+def test_log_survey_modifies_no_input_and_its_output_has_no_record_values_or_passwords(brokers):
+    def state():
+        return {path: (path.stat().st_mtime_ns, path.stat().st_size) for path in Path("b1").rglob("*")}
+
+    before = state()
+    Path("server.properties").write_text("ssl.key.password=secret\n")
+    found = json.loads(output_of("survey", "b1", "--config=server.properties", "--to=one", "--json"))
+    assert (found["node_id"], found["replicas"], found["has_metadata_log"]) == (1, 1, True)
+    assert (state(), stat.S_IMODE(Path("one").stat().st_mode)) == (before, 0o600)
+    assert b"secret" not in b"".join(members("one").values())
+    assert output_of("image", "one") == output_of("image", "b1")
+
+
+@pytest.mark.parametrize("inputs", ["one two", "one two.gz", "one unpacked", "one two one"])
+def test_recovery_from_surveys_equals_recovery_from_the_surveyed_directories(inputs, brokers):
+    def result(*inputs):
+        found = json.loads(recover(*inputs)[1])
+        segments = [path.read_bytes() for path in Path("new").glob("*/*.log")]
+        return found["checked_replicas"], [host["commands"] for host in found["hosts"]], segments
+
+    expected = result("b1", "b2")
+    for directory, name in (("b1", "one"), ("b2", "two")):
+        output_of("survey", directory, "--to", name)
+        shutil.rmtree(directory)
+    Path("two.gz").write_bytes(gzip.compress(Path("two").read_bytes()))
+    shutil.unpack_archive("two", "unpacked", "zip")
+    assert result(*inputs.split()) == expected
+
+
+@pytest.mark.parametrize("kind", [None, "gztar", "zip"])
+@pytest.mark.parametrize("beside", ["a survey", "a data directory", "a metadata log"])
+def test_recover_finds_survey_files_inside_a_directory_or_an_archive(kind, beside, brokers):
+    Path("all/hosts").mkdir(parents=True)
+    output_of("survey", "b2", "--to=all/hosts/two")
+    if beside == "a data directory":
+        shutil.copytree("b1", "all/b1")
+    else:
+        if beside == "a metadata log":
+            shutil.move(Path("b1", METADATA_DIRECTORY), "all")
+        output_of("survey", "b1", "--to=all/one")
+    code, printed, error = recover(shutil.make_archive("all", kind, "all") if kind else "all")
+    assert code == 0, error
+    found = json.loads(printed)
+    assert (found["checked_replicas"], found["repaired_partitions"][0]["leader"]) == (2, 2)
+
+
+@pytest.mark.integration
+def test_a_survey_that_was_cut_short_is_refused(brokers):
+    output_of("survey", "b1", "--to=one")
+    whole = Path("one").read_bytes()
+    for size in (*range(0, len(whole), 17), len(whole) - 1):
+        Path("cut").write_bytes(whole[:size])
+        code, _, error = recover("cut", "b1", "b2")
+        assert (code, Path("new").exists()) == (2, False)
+        assert "cut short" in error or size < 50
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        (b'"format":1', b'"format":2,"disks":0', "upgrade pykraft"),
+        (b'"name":"a-0"', b'"name":"../a-0"', "is not a survey"),
+        (b'/b1"', b'/b1\\nEND"', "line break"),
+        (b'"files":{', b'"files":{"more":1,', "cut short"),
+        (b"MkU3", b"AAAA", "the cluster ids differ"),
+    ],
+)
+def test_recover_refuses_a_survey_file_that_is_malformed_too_new_or_from_another_cluster(old, new, message, brokers):
+    output_of("survey", "b1", "--to=one")
+    with zipfile.ZipFile("changed", "w") as archive:
+        for name, content in members("one").items():
+            archive.writestr(name, content.replace(old, new))
+    code, _, error = recover("changed", "b2")
+    assert (code, message in error) == (2, True), error
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("b1 b2 --to=file", "one survey for each node"),
+        ("b1 --to=b1/file", "must not change"),
+        ("b1 --to=b2/meta.properties", "exists"),
+        ("b1/a-0 --to=file", "has no meta.properties"),
+        ("b1 missing --to=file", "missing"),
+        ("b1 --config=missing --to=file", "missing"),
+        ("b2 --to=file", "leader-epoch-checkpoint"),
+    ],
+)
+def test_log_survey_with_invalid_input_exits_2_and_writes_nothing(words, message, brokers):
+    Path("b2/a-0/leader-epoch-checkpoint").write_text("?")
+    before = sorted(Path().rglob("*"))
+    code, _, error = log_command("survey", *words.split())
+    assert (code, message in error, sorted(Path().rglob("*"))) == (2, True, before)
+
+
+@pytest.mark.integration
+def test_log_survey_exits_2_if_a_running_node_has_locked_the_directory(brokers):
+    with Path("b1/.lock").open("w") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        command = [*PYKRAFT, "log", "survey", "b1", "--to=one"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, "a running node" in done.stderr) == (2, True)
+
+
+@pytest.mark.integration
+@given(
+    epochs=st.lists(st.integers(0, 5), max_size=60).map(sorted), interval=st.integers(1, 9), zeros=st.integers(0, 99)
+)
+def test_leader_epoch_boundaries_are_found_through_the_index_without_a_full_segment_scan(
+    epochs, interval, zeros, tmp_path_factory
+):
+    directory = tmp_path_factory.mktemp("segment")
+    batches = [
+        encode_batch([b"x"], base_offset=offset, leader_epoch=epoch, timestamp_ms=1)
+        for offset, epoch in enumerate(epochs)
+    ]
+    write_segment(directory, 0, batches)
+    index = directory / f"{0:020}.index"
+    entries = index.read_bytes()
+    index.write_bytes(b"".join(entries[at : at + 8] for at in range(0, len(entries), 8 * interval)) + bytes(zeros))
+    ends = [*accumulate(len([*run]) for _, run in groupby(epochs))]
+    segment, is_torn = read_segment(index.with_suffix(".log"), lambda _: pytest.fail("read whole"), is_trusted=True)
+    assert (segment.runs, is_torn) == (tuple(zip([0, *ends], ends, sorted({*epochs}), strict=False)), False)

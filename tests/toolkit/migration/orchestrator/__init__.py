@@ -1,0 +1,1 @@
+"""Tests of pykraft.toolkit.migration.orchestrator."""
