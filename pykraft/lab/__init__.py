@@ -7,9 +7,9 @@ A node starts in this way:
 2. `cluster` gives the node `ports` and the properties of `configs`, with the certificates of `security` if needed.
 3. `jvm` builds the command line, `process` runs it, and `readiness` waits until clients can use a broker.
 
-`up` has the ready-made clusters of `pykraft lab up`. For `pykraft lab migrate`, `clients` keep producing and consuming,
-`scenario` changes the metadata through `admin`, and `facts` compares ZooKeeper with the metadata log. `view` shows the
-progress, and `report` has the result. `launcher` builds the jar with which Kafka's start script launches pykraft.
+`up` has the ready-made clusters of `pykraft lab up`. `clients` keep producing and consuming, `admin` runs Kafka's
+AdminClient, and `facts` compares ZooKeeper with the metadata log. `launcher` builds the jar with which Kafka's start
+script launches pykraft.
 
 These invariants hold:
 

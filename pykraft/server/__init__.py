@@ -2,13 +2,11 @@
 
 A node is assembled in this order:
 
-1. `settings` turns Kafka's properties into node settings. `container` makes those properties from the variables and
-   mounted files of Kafka's container images.
+1. `settings` turns Kafka's properties into node settings.
 2. `storage` opens the data directory, and `quorum.formation` decides whether the node begins a cluster, joins one or
    continues its log.
 3. `node` assembles the parts around a given log, quorum, clock and connections, which the simulator can replace.
-   `gated_node` adds the fault rules and the journal. For a recorded log, `replay` runs in place of a node, with the
-   same handlers, a fixed leader and a read-only image.
+   `gated_node` adds the fault rules and the journal.
 
 A request comes from `network`, passes the gate in `responder`, and is decoded and authorized in `dispatch`. One of the
 `handlers` gives an operation to `writer`, and `scheduler` decides when and in which thread it runs. The writer commits

@@ -1,31 +1,29 @@
 """Controllers, simulated brokers, an in-memory ZooKeeper and real Kafka for tests; `pytest_plugin` has the fixtures.
 
+Each kind of fixture has a package: `controllers` for a controller or a quorum, `clusters` for brokers that serve
+clients, `migration` and `replays`. `real_kafka` starts Java brokers. `http` offers the same calls to other languages,
+and `plugin` checks at the end of a test that its rules have fired.
+
 A *handle* is the object through which a test controls its nodes. A call takes this way:
 
-1. `handle` defines the methods of a controller and a quorum once, as blocking methods, and `set_up_calls` those that
-   create topics and configs. `cluster_handle` adds the brokers, with the ids, ports and settings of `cluster_layout`.
-   `async_handle` and the routes in `http` call a blocking handle from a worker thread.
-2. `controller_group` finds the serving controller, and repeats a call that a failover interrupts.
-3. `controller_thread` runs the call in that controller's thread. All brokers share one more thread, which
-   `cluster_brokers` reaches.
-4. Rules, requests and events survive restarts in `state`. `searches` finds what a test waits for, and explains a
-   timeout.
-
-When a test ends, `watching` checks that its rules have fired, and adds the nodes to the report of a failure.
-`migration` has the migration fixture, `replay_handle` the replays, `real_kafka` the Java brokers, and `client_settings`
-the connection settings of each client library.
+1. `controllers.handle` defines the methods of a controller and a quorum once, as blocking methods.
+   `clusters.cluster_handle` adds the brokers. The asynchronous handles and `http` call them from a worker thread.
+2. `controllers.controller_group` finds the serving controller, and repeats a call that a failover interrupts.
+3. `controllers.controller_thread` runs the call in that controller's thread. All brokers share one more thread.
+4. Rules, requests and events survive restarts in `controllers.state`. `controllers.searches` finds what a test waits
+   for, and explains a timeout.
 
 These invariants hold:
 
 * Every member of a handle without a leading underscore is public. So a handle holds its machinery in an internal
-  object, which pykraft's own code gets from a function in the handle's module, such as `handle.group_of`. The lint rule
-  SLF001 keeps other modules from using private members.
+  object, which pykraft's own code gets from a function in the handle's module, such as `controllers.handle.group_of`.
+  The lint rule SLF001 keeps other modules from using private members.
 * The nodes share the test's process. They read time only through `pykraft.common.real_time`, and `pykraft.common.forks`
   keeps their sockets from forked children. `pykraft.common.host` recognizes the processes in which they cannot run,
   such as those that gevent has patched.
 * Each name is imported when it is first used, so that loading the pytest plugin costs next to nothing.
 
-Read `start`, `handle` and `pytest_plugin` first.
+Read `controllers.start`, `controllers.handle` and `pytest_plugin` first.
 """
 
 from typing import TYPE_CHECKING

@@ -11,10 +11,15 @@ LARGE_PACKAGE_MODULES = 20
 NAMED_MODULES_MIN = 5
 LISTS = "protocol/messages", "protocol/records", "broker/apis", "server/handlers", "cli/log"
 """The packages that are generated, or that have one module for each API or command."""
+MAPS = "core", "toolkit", "toolkit/log", "toolkit/migration", "toolkit/migration/orchestrator", "testing", "cli"
+"""The packages that have few modules of their own, but many below them."""
 LARGE = sorted(
-    str(path.parent.relative_to(ROOT / "pykraft"))
-    for path in ROOT.glob("pykraft/**/__init__.py")
-    if len(list(path.parent.glob("*.py"))) >= LARGE_PACKAGE_MODULES
+    {*MAPS}
+    | {
+        str(path.parent.relative_to(ROOT / "pykraft"))
+        for path in ROOT.glob("pykraft/**/__init__.py")
+        if len(list(path.parent.glob("*.py"))) >= LARGE_PACKAGE_MODULES
+    }
 )
 
 

@@ -3,20 +3,14 @@
 The tools look at a cluster from outside, so they work with Kafka's controller as with pykraft's. Each first reads
 facts, and then judges them in pure functions.
 
-* Before a migration, `zk_survey` reads ZooKeeper. `preflight` checks its znodes, `preflight_properties` the nodes'
-  files, `preflight_dynamic` the dynamic configs, and `preflight_access` the logins and permissions between nodes.
-  `controller_settings` says which of the brokers' settings a controller needs too, and `start_checks` whether Kafka
-  starts with a file.
-* During a migration, `status_facts` reads the quorum, ZooKeeper and the brokers, and `leaders_log` follows the metadata
-  log. From these facts, `status` decides whether each stage is done, waiting or blocked, and `next_steps` what the
-  operator does next.
-* In dual write, `zk_comparison` finds the znodes that differ from the log, and `znode_differences` decides which of
-  them block. `hazards` finds the changes that make a later restart of a Kafka node harmful, and words their repairs.
-  For that, `single_delta` computes what Kafka gets wrong when it replays the log, and `unchecked_brokers` finds the
-  brokers at risk once the log is trimmed.
+* `settings` knows which of the brokers' settings a controller needs, and whether Kafka starts with a file.
+* `preflight` checks the znodes, the nodes' files, the dynamic configs and the logins before a migration.
+* `progress` decides whether each stage is done, waiting or blocked, and what the operator does next. It also finds the
+  changes that make a later restart of a Kafka node harmful, from the past that `log_history` keeps.
+* `comparison` finds the znodes that differ from the log in dual write, and decides which of them block.
 * `orchestrator` restarts the nodes behind the same checks. `behaviour` records how the cluster behaved before, and
   compares it after each step.
-* `znode_check` is a second comparison of log and znodes, independent of the controller's code, for testing controllers.
+* `finalize` ends the migration of a stopped pykraft controller.
 
 These invariants hold:
 
@@ -25,5 +19,5 @@ These invariants hold:
 * Each of the `findings` has an id that begins with one of `codes`. Plans accept findings by these ids, so a code is
   never renamed.
 
-Read `findings`, `status` and `status_facts` first.
+Read `findings`, `progress.status` and `progress.status_facts` first.
 """
