@@ -42,7 +42,10 @@ class Leader(list):
         return self[offset:end_offset]
 
     def aborted_transactions(self, *_):
-        return []
+        return iter(())
+
+    def count_records(self, offset, end_offset):
+        return sum(read_header(each).record_count for each in self[offset:end_offset])
 
 
 class Wire:
