@@ -122,6 +122,7 @@ nav:
       - Migration checks: reference/migration-checks.md
       - Conformance suite: reference/conformance.md
       - Endpoint suite: reference/conformance-endpoint.md
+      - Replay: reference/replay.md
       - Metadata logs: reference/recorded-logs.md
       - Diagnoses and histories: reference/incidents.md
       - Recovery of a quorum: reference/lost-quorum.md

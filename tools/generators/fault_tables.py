@@ -88,5 +88,5 @@ PAGES: Final[dict[Path, Callable[[str], str]]] = {
     DOCS / "reference/control-api.md": render_routes,
     DOCS / "reference/chaos.md": render_chaos,
     DOCS / "reference/cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
-    DOCS / "replay.md": partial(render_more_routes, REPLAY),
+    DOCS / "reference/replay.md": partial(render_more_routes, REPLAY),
 }
