@@ -58,20 +58,14 @@ nav:
       - Upgrades and stability: stability.md
       - Choose a tool: choosing.md
       - Test a migration from ZooKeeper:
-          - Tutorial: tutorials/migration.md
           - Migration tests: migration-testing.md
-          - Kafka's own start script: launcher.md
-          - Real Kafka clusters: lab.md
+          - Tutorial: tutorials/migration.md
       - Test protocol conformance:
+          - Conformance suite: conformance.md
           - Tutorial: tutorials/conformance.md
-          - Controllers and brokers: conformance.md
-          - The client protocol: conformance-endpoint.md
       - Replay recorded logs:
-          - Tutorial: tutorials/incident.md
           - Replay: replay.md
-          - Inspect and share a log: recorded-logs.md
-          - Investigate an incident: incidents.md
-          - Logs and protocol messages in Python: library.md
+          - Tutorial: tutorials/incident.md
       - Test an application or a broker:
           - Tutorial: tutorials/application.md
           - A cluster without Java: cluster.md
@@ -81,6 +75,13 @@ nav:
           - Fault injection: faults.md
           - Go, Java and other languages: other-languages.md
           - HTTP control interface: control-api.md
+      - Read a metadata log:
+          - Investigate an incident: incidents.md
+          - Inspect and share a log: recorded-logs.md
+          - Logs and protocol messages in Python: library.md
+      - Run Apache Kafka in a lab:
+          - Real Kafka clusters: lab.md
+          - Kafka's own start script: launcher.md
       - Migrate or repair a real cluster:
           - From ZooKeeper to KRaft: migration.md
           - Migrate by hand: migration-manual.md
@@ -121,7 +122,6 @@ nav:
       - Migration plan: reference/migration-plan.md
       - Migration checks: reference/migration-checks.md
       - Conformance suite: reference/conformance.md
-      - Endpoint suite: reference/conformance-endpoint.md
       - Replay: reference/replay.md
       - Metadata logs: reference/recorded-logs.md
       - Diagnoses and histories: reference/incidents.md

@@ -34,8 +34,9 @@ def test_a_failure_is_reported_with_a_rerun_command_and_can_be_saved_as_a_known_
         assert [each.name for each in report.abilities if each.departures] == ["serve records"]
         assert "EndTxn" not in compared(report)
         assert case.sequence[-1] in ET.parse(junit).find(".//failure").text
-        page = (Path(__file__).parents[3] / "docs/conformance-endpoint.md").read_text()
-        assert page.split("```text\n")[1].partition("  seen in")[0] in printed
+        page = (Path(__file__).parents[3] / "docs/conformance.md").read_text()
+        section = page.partition("## Test the client protocol")[2]
+        assert section.split("```text\n")[1].partition("  seen in")[0] in printed
 
         assert main(["conformance", "matrix", str(tmp_path / "report.json"), "--html", str(tmp_path)]) == 0
         assert "serve records" in (tmp_path / "index.html").read_text()
