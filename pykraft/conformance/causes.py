@@ -1,4 +1,8 @@
-"""Groups the cases that did not pass by their cause, so that a report names a few things to fix."""
+"""Groups the cases that did not pass by their cause, so that a report names a few things to fix.
+
+Cases share a cause if the same acknowledged change is missing from the log, or if they fail at the same step of their
+set-up.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Remembers how far the starts of a run have got, so that no case waits for a step that is known to fail."""
+"""Remembers how far the starts of a run have got, so that no case waits for a step that is known to fail.
+
+The first case that needs a failed step fails. If that does not fail the run, because the case is a known failure or
+only warns, so does the next. In ZooKeeper mode, the group Z-REG has to precede the migration, so a run that includes it
+takes the later steps after that group.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 To save time, the scenarios that wait out a session timeout run concurrently, if possible in the background during
 earlier groups of cases. Their cases then only report the stored results.
+
+The background run begins with the group C-CFG, unless a flag adds cases that can depose the leader. If one of its
+checks fails, the scenarios are repeated on their own. Only the repetition counts, but the report mentions the first
+failure.
 """
 
 from __future__ import annotations

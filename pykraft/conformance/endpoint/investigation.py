@@ -1,4 +1,9 @@
-"""Reproduces a difference, shrinks its request sequence, and checks whether another Kafka release behaves that way."""
+"""Reproduces a difference, shrinks its request sequence, and checks whether another Kafka release behaves that way.
+
+A difference is confirmed with new topics and groups, and with pauses between the requests. Each symptom is investigated
+only the first time that it appears. If some release of Kafka responds to those requests as the target did, the symptom
+is allowed wherever else it appears.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Replays a recorded request sequence on a cluster, to record it anew or to compare the responses."""
+"""Replays a recorded request sequence on a cluster, to record it anew or to compare the responses.
+
+After a difference that may have left the two clusters in different states, the sequence sends no further requests about
+that topic or group. If a transaction is involved, the sequence ends. That also holds for an allowed difference, such as
+another assignment or another leader of a group, whose rules only the fixed cases check.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,8 @@ An entity is a group of znodes whose writes depend on each other:
 
 An entity is named by the unescaped path of its main znode. A change notification belongs to the entity that it
 announces.
+
+To try a rejected entity again, the driver compares all of ZooKeeper with the log, after a backoff that doubles.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Finds the metadata that Kafka's controller could get wrong at startup, when it replays the log as one delta."""
+"""Finds the metadata that Kafka's controller could get wrong at startup, when it replays the log as one delta.
+
+The check runs when a controller first becomes the leader. By default Kafka takes one snapshot an hour, so a test
+cluster usually has none, and all its records count.
+"""
 
 from __future__ import annotations
 

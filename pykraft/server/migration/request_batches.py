@@ -1,6 +1,9 @@
 """Builds the requests of one change, or of the full metadata, for several ZooKeeper-mode brokers at once.
 
 A large batch is built and encoded in a worker thread, so that the event loop stays free for heartbeats and the quorum.
+
+When a broker is unfenced, the other brokers get a refresh of its partitions, so that they no longer list its replicas
+as offline.
 """
 
 from __future__ import annotations

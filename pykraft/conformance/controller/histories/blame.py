@@ -1,4 +1,17 @@
-"""Decides how certain it is that a failed check shows a bug of the controller, and so whether it has to recur."""
+"""Decides how certain it is that a failed check shows a bug of the controller, and so whether it has to recur.
+
+The metadata log does not say what caused a change, and a timer or another client may act during a step. So a failure
+gets one of three ratings:
+
+- PROVEN: only a bug explains it. For example, a fenced broker joins an ISR, or an acknowledged write never reaches the
+  log. The case fails at once.
+- PROBABLE: another client or a slow machine can explain it. For example, a partition breaks a rule during an unrelated
+  request, a change comes after the quiet period, or a result differs from the prediction. The case fails if it fails
+  again at any step of a repetition, and is otherwise inconclusive.
+- DOUBTFUL: a timer, a timeout or an earlier request can explain it. For example, a broker is fenced during the step.
+  The case fails only if the same step fails in every repetition. Otherwise it passes with a note, but is inconclusive
+  if a repetition ended early or no other step of the case has passed.
+"""
 
 from __future__ import annotations
 

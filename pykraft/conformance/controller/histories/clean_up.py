@@ -1,4 +1,8 @@
-"""Removes everything that a history can have created."""
+"""Removes everything that a history can have created.
+
+An election during the clean-up or between two histories is no failure. The suite waits up to the timeout for the next
+active controller, and repeats the clean-up with it.
+"""
 
 from __future__ import annotations
 

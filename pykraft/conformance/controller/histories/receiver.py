@@ -1,4 +1,11 @@
-"""Sends the requests of one history to the controller under test, and has each step judged."""
+"""Sends the requests of one history to the controller under test, and has each step judged.
+
+A correct controller can leave a request without a definite result: the connection may close, the leader may change, or
+a valid request may get NOT_CONTROLLER or REQUEST_TIMED_OUT. The history then goes on, whether or not the request took
+effect, and the case fails only if that recurs at the same step of every repetition. The two errors are always allowed
+while the controller waits for its migration, and for a slow heartbeat. A request that gets no response within the
+timeout never fails its case.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 The histories run one at a time. One that waits for a session to expire, or for the failover, lets the next one run, so
 that they share the wait. A repetition has new brokers and names. If a failure recurs there, it was not caused by a
 timer, another client or a slow machine.
+
+Each history first steers its brokers into a rare state, and then takes random steps. With --disruptive, each repetition
+has its own failover. The last repetition pauses for the quiet period before a step with a doubtful failure, so that a
+quick timer acts first.
 """
 
 from __future__ import annotations

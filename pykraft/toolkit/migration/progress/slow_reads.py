@@ -1,4 +1,7 @@
-"""Lets the polls of a long wait reuse the results of checks that read all of ZooKeeper."""
+"""Lets the polls of a long wait reuse the results of checks that read all of ZooKeeper.
+
+Before `pykraft migration run` goes on after such a wait, it makes the checks again.
+"""
 
 from __future__ import annotations
 
