@@ -5,5 +5,6 @@
 * `controller` decides what each request does to that metadata.
 * `migration` takes a cluster over from ZooKeeper, and plans the dual writes.
 
-Only `log` does IO, and only on the disk.
+Nothing here opens a socket or reads a clock. `log` works on the disk. `controller.configs` reads its table of
+definitions, and the files and variables that a node's config providers name.
 """

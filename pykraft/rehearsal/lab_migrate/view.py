@@ -33,7 +33,7 @@ class View(Protocol):
         """Show an event."""
 
     def messages(self, counts: Mapping[str, Any]) -> None:
-        """Show the message counts so far. `counts` is a progress event from `clients.Workload`."""
+        """Show the message counts so far. `counts` is a progress event from `lab.clients.Workload`."""
 
     def update(self, status: Status) -> None:
         """Show the current migration status."""

@@ -7,7 +7,7 @@ looks for repetitive stretches and formats each stretch in one call. At each bat
 2. A run of batches that each hold one NoOpRecord, as an idle controller writes them (`Dump.no_ops`).
 3. A plain batch: intact, uncompressed, and without producer fields (`Dump.plain_batch`).
 4. The general path (`Dump.batch` and `Dump.record`), which also handles control records and damage. Within a batch, it
-   still formats a run of records with the same byte layout at once; see `record_runs`.
+   still formats a run of records with the same byte layout at once; see `records.record_runs`.
 
 A fast path must produce the same text as the general path. On anything unusual it returns None and the next path is
 tried, so only the general path reports errors in records.

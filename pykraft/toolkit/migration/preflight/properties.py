@@ -1,7 +1,7 @@
 """Checks the nodes' server.properties files before a migration. Pure.
 
 `process.roles` determines the kind of node. It is unset for a ZooKeeper-mode broker, `broker` for a broker that has
-moved to KRaft mode, and `controller` for a controller. `start_checks` has the checks of whether Kafka starts with a
+moved to KRaft mode, and `controller` for a controller. `settings.start_checks` checks whether Kafka starts with a
 file. Source: KRaftConfigs.java, docs/ops.html (kraft_zk_migration), Kafka 3.9.
 """
 

@@ -315,7 +315,7 @@ async def _with_idle_writes(facts: StatusFacts, log: LeadersLog, *, awaits_sync:
 def _needs_idle_writes(facts: StatusFacts, log: LeadersLog) -> bool:
     """Whether a ZooKeeper-mode broker depends on a controller that is known to update /migration after every record.
 
-    See the `idle_writes` module.
+    See `log_history.idle_writes`.
     """
     zookeeper = facts.zookeeper
     if zookeeper is None or not has_taken_over(facts):

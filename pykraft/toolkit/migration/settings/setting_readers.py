@@ -1,7 +1,7 @@
 """The table of who reads each setting of Kafka 3.9 in ZooKeeper mode, during a migration and in KRaft mode. Pure.
 
 In ZooKeeper mode a broker is the controller, so the controller's settings are in the brokers' files. KRaft controllers
-read them from their own; `release_limits` has the settings that older ones ignore.
+read them from their own; `preflight.release_limits` has the settings that older ones ignore.
 
 Source: ControllerServer.scala, ControllerApis.scala, ControllerChannelManager.scala,
 KafkaController.scala, ZkAdminManager.scala, ServerTopicConfigSynonyms.java.
