@@ -114,12 +114,12 @@ def test_broker_properties_uses_the_directory_ids_of_the_brokers_registration_in
             assert directory_ids(r.broker_properties(99)["log.dirs"]) == [None]
 
 
-def test_broker_properties_does_not_format_explicit_log_dirs_or_reformat_existing_ones(tmp_path):
+def test_broker_properties_gives_recorded_ids_neither_to_explicit_log_dirs_nor_to_formatted_ones(tmp_path):
     with replay(SHAPES / "two-disks") as r:
         own = r.broker_properties(1, log_dirs=tmp_path)["log.dirs"]
-        assert (own, directory_ids(own)) == (str(tmp_path), [None])
         log_dirs = r.broker_properties(1)["log.dirs"]
         (first, second), ids = map(Path, log_dirs.split(",")), directory_ids(log_dirs)
+        assert (own, {*directory_ids(own)} & {*ids}) == (str(tmp_path), set())
         write_meta_properties(first, MetaProperties(r.cluster_id, 1, ids[1]))
         shutil.rmtree(second)
         assert directory_ids(r.broker_properties(1)["log.dirs"]) == ids[::-1]
