@@ -8,5 +8,6 @@ KRaft mode, that is the metadata log. In the other modes, it is composed as in K
 * ACLs and broker configs are read at the start, and again when a change notification names them.
 
 `znode_image` converts the znodes. `routing` decides who carries out a change. If that is a broker, `changes` runs the
-KRaft controller's operation on the converted znodes, and writes the result back.
+KRaft controller's operation on the converted znodes, and writes the result back. `empty_logs` answers the few
+requests about records that need none.
 """

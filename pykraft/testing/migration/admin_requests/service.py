@@ -20,7 +20,6 @@ from pykraft.broker.network.dispatch import Dispatcher
 from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.server import BrokerServer
-from pykraft.broker.state import BrokerState
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.core.controller.authorizer import EVERYONE
 from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
@@ -33,14 +32,8 @@ from pykraft.core.migration.passwords import password_encoder
 from pykraft.core.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages import offset_for_leader_epoch_response as epochs
-from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
-from pykraft.protocol.messages.init_producer_id_response import InitProducerIdResponseData
-from pykraft.protocol.messages.offset_for_leader_epoch_request import (
-    OffsetForLeaderEpochRequestData,
-    OffsetForLeaderPartition,
-)
 from pykraft.testing.migration.admin_requests.changes import ZooKeeperChanges
+from pykraft.testing.migration.admin_requests.empty_logs import handlers_of_empty_logs
 from pykraft.testing.migration.admin_requests.routing import Router
 from pykraft.testing.migration.admin_requests.znode_image import ZnodeImage
 from pykraft.testing.migration.zookeeper_sessions import ZooKeeperSessions
@@ -99,36 +92,10 @@ class AdminServices:
                 stack.callback(each.close)
             nursery.start_soon(_close_at_the_end, stack)
             services = _ZooKeeperServices(server, config, router, nursery, *images)
-        listener.handlers[ApiKey.INIT_PRODUCER_ID] = _init_producer_id
-        listener.handlers[ApiKey.OFFSET_FOR_LEADER_EPOCH] = partial(_epoch_ends, broker)
+        listener.handlers |= handlers_of_empty_logs(broker)
         # Under a KRaft controller, Kafka names a random broker. `migration run` recognises that controller by it.
         broker.draw_controller = lambda alive: random.choice([*alive]) if alive else None
         listener.dispatcher = Dispatcher(services)
-
-
-async def _init_producer_id(request: InitProducerIdRequestData, version: int) -> InitProducerIdResponseData:
-    """Give an idempotent producer an id, so that its first record fails at once. It would retry a rejection."""
-    if request.transactional_id is None:
-        return InitProducerIdResponseData(producer_id=0, producer_epoch=0)
-    return InitProducerIdResponseData(error_code=ErrorCode.UNSUPPORTED_VERSION)
-
-
-async def _epoch_ends(
-    broker: BrokerState, request: OffsetForLeaderEpochRequestData, version: int
-) -> epochs.OffsetForLeaderEpochResponseData:
-    """Report an empty log for each partition that the broker leads. `migration run` asks to find the leaders."""
-    led = {key for key, state in dict(broker.partitions).items() if state.leader == broker.broker_id}
-
-    def end(topic: str, wanted: OffsetForLeaderPartition) -> epochs.EpochEndOffset:
-        if (topic, wanted.partition) in led:
-            return epochs.EpochEndOffset(0, wanted.partition, wanted.leader_epoch, 0)
-        return epochs.EpochEndOffset(ErrorCode.NOT_LEADER_OR_FOLLOWER, wanted.partition)
-
-    topics = [
-        epochs.OffsetForLeaderTopicResult(topic.topic, [end(topic.topic, each) for each in topic.partitions])
-        for topic in request.topics
-    ]
-    return epochs.OffsetForLeaderEpochResponseData(topics=topics)
 
 
 async def _close_at_the_end(stack: ExitStack) -> None:
