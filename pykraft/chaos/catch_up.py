@@ -153,7 +153,7 @@ class CatchUp:
 
     def _waits_for_producers(self, now_s: float) -> bool:
         waited_s = now_s - self._healed_s
-        may_resume = bool(self._silent) and waited_s < RESUME_S
+        may_resume = (bool(self._silent) or self._ledger.producers.may_retry(now_s)) and waited_s < RESUME_S
         return (bool(self._retrying) or may_resume) and waited_s < self._patience_s
 
     def _waits_for_consumers(self, now_s: float) -> bool:

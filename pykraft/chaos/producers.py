@@ -30,6 +30,8 @@ FAILURES_MIN: Final = 3
 
 This applies even if it succeeds at other partitions.
 """
+RETRY_S: Final = 2.0
+"""How long after a failed write its retry is expected. This is twice the default of `retry.backoff.max.ms`."""
 _UNUSUAL_PAUSES: Final = 5
 _UNEXPLAINED_S: Final = 1.5
 """The margin by which a producer's pause must exceed its longest send latency to suggest that it dropped records."""
@@ -182,6 +184,15 @@ class Producers:
         """Return the client ids of the producers that have written, but not since the faults ended at `healed_s`."""
         quiet = (each for each in self._producers.values() if each.partitions and each.success_s < healed_s)
         return sorted({each.client for each in quiet if not self._was_replaced(each, each.success_s)})
+
+    def may_retry(self, now_s: float) -> bool:
+        """Return whether a producer that goes on writing elsewhere may still retry a partition's failed write."""
+        return any(
+            each.failures[-1].arrived_s <= producer.success_s and now_s - each.failures[-1].ended_s < RETRY_S
+            for producer in self._producers.values()
+            for each in producer.partitions.values()
+            if each.failures
+        )
 
     def possible_drops(self) -> Iterator[Doubt]:
         """Yield a `Doubt` for each sign that a producer dropped records that no broker received.

@@ -3,6 +3,7 @@
 import pytest
 
 from pykraft.chaos import faults as f
+from pykraft.chaos.catch_up import CatchUp, Phase
 from pykraft.chaos.consumers import Bounds, Fetched
 from pykraft.chaos.evidence import Doubt
 from pykraft.chaos.findings import findings_of, merged
@@ -20,7 +21,7 @@ from pykraft.protocol.messages.txn_offset_commit_response import (
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
-from tests.chaos.constructed import KEY, NAME, SILENCE, Wire, injected
+from tests.chaos.constructed import ID, KEY, NAME, SILENCE, Wire, injected
 
 
 @pytest.fixture
@@ -254,6 +255,23 @@ def test_starting_at_the_end_of_a_changelog_is_not_reported_as_skipping_records(
     w.fetch(0, 3)
     w.ledger.consumers.on_start_at_end(NAME, w.recorder.bounds(KEY), "c", "g", 10, w.now_s)
     assert w.writes() + w.ledger.skipped() == []
+
+
+@pytest.mark.parametrize("is_retried", [True, False])
+def test_a_run_waits_for_the_retry_at_one_partition_although_another_takes_writes(w, is_retried):
+    w.send("a", SILENCE)
+    clients = CatchUp(w.ledger, w.now_s, 60, 0, None)
+    w.send("b", to=1)
+
+    def phase_after(seconds):
+        w.now_s += seconds
+        return clients.advance(w.now_s, {"t": ID}, {}, w.recorder.count_from)
+
+    assert phase_after(1) is Phase.PRODUCERS
+    if is_retried:
+        w.send("a")
+    assert phase_after(0 if is_retried else 1) is Phase.DECIDED
+    assert kinds(w.writes()) == ([] if is_retried else ["abandoned"])
 
 
 def test_the_checks_for_stalls_and_abandoned_writes_are_inconclusive_if_a_producer_goes_silent(w):

@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import multiprocessing
 import os
-import signal
 import sys
 import tempfile
 import time
@@ -26,7 +25,6 @@ T = TypeVar("T")
 
 TIMEOUT_S: Final = 300.0
 _POLL_S: Final = 0.01
-_HAS_ENDED: Final = os.WEXITED | os.WNOHANG | os.WNOWAIT
 
 
 class Cost(NamedTuple):
@@ -82,6 +80,7 @@ class Running(NamedTuple):
 
     pid: int
     output: Path
+    is_alive: Callable[[], bool]
 
     def wait_line(self, part: str) -> dict[str, Any]:
         """Wait for a line of JSON that contains `part`, and return it. Raises LabError."""
@@ -90,7 +89,7 @@ class Running(NamedTuple):
             while not (line.endswith("\n") and part in line):
                 line = ("" if line.endswith("\n") else line) + file.readline()
                 if not line.endswith("\n"):
-                    if time.monotonic() > deadline_s or os.waitid(os.P_PID, self.pid, _HAS_ENDED):
+                    if time.monotonic() > deadline_s or not self.is_alive():
                         raise LabError(f"no line has {part}: {self.output.with_suffix('.err').read_text()[-500:]}")
                     time.sleep(_POLL_S)
         found: dict[str, Any] = json.loads(line)
@@ -106,9 +105,9 @@ def running(folder: Path, *words: object) -> Iterator[Running]:
         process.start()
     assert process.pid is not None
     try:
-        yield Running(process.pid, output)
+        yield Running(process.pid, output, process.is_alive)
     finally:
-        os.kill(process.pid, signal.SIGTERM)
+        process.terminate()
         process.join(TIMEOUT_S)
         process.kill()
 
