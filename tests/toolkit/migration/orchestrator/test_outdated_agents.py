@@ -34,7 +34,8 @@ class Site:
 
     async def state(self, **changes):
         async with connected(self.nodes.zookeeper) as port:
-            await update_state(port, **changes)
+            if changes:  # Each write makes the leading agent begin its step again.
+                await update_state(port, **changes)
             return await read_state(port)
 
 
