@@ -124,6 +124,7 @@ class Scheduler:
         self._unfinished: deque[Task[Any]] = deque()
         self._low_priority: deque[Task[Any]] = deque()
         self._slices_in_a_row = 0
+        self.is_closed = False
 
     async def submit(self, task: Task[T]) -> T:
         """Queue a task and return its result. Raises the task's error, or NOT_CONTROLLER after `close`."""
@@ -169,6 +170,7 @@ class Scheduler:
 
     def close(self, running: list[Task[Any]]) -> None:
         """Fail `running`, all queued tasks and all later ones with NOT_CONTROLLER."""
+        self.is_closed = True
         with self._receive:
             for task in (*running, *self._unfinished, *self._low_priority):
                 task.reject()

@@ -147,6 +147,11 @@ class Writer:
         """Whether this node is the active controller."""
         return self._epoch is not None
 
+    @property
+    def has_stopped(self) -> bool:
+        """Whether `run` has ended, so that queued reads and operations fail with NOT_CONTROLLER."""
+        return self._scheduler.is_closed
+
     def resign(self) -> None:
         """Stop being the active controller, so that new and in-flight operations are rejected.
 

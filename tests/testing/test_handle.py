@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ from pykraft.protocol.uuids import uuid_from_text
 from pykraft.server import maintenance
 from pykraft.server.scheduler import Scheduler
 from pykraft.testing import ControllerError
+from pykraft.testing.controllers.handle import copied_image_of
 
 
 def broker_of(c: pykraft.testing.Controller) -> SimulatedBroker:
@@ -231,3 +233,18 @@ async def test_a_node_from_serve_controller_exposes_its_leader_id_and_finalized_
     levels, offset = node.finalized_features
     assert node.finalized_features.levels == levels == {"metadata.version": 19}
     assert 0 < node.finalized_features.offset == offset <= await node.writer.read(lambda image: image.offset)
+
+
+def test_a_read_that_is_queued_when_the_controller_is_killed_says_that_the_controller_has_ended():
+    def read_until_the_end(c, has_read):
+        while True:
+            copied_image_of(c)
+            has_read.release()
+
+    for _ in range(10):
+        with ThreadPoolExecutor(4) as readers, pykraft.testing.controller() as c:
+            has_read = threading.Semaphore(0)
+            reads = [readers.submit(read_until_the_end, c, has_read) for _ in range(4)]
+            assert all(has_read.acquire(timeout=60) for _ in range(20))
+            c.kill()
+            assert [each.exception() for each in reads if not isinstance(each.exception(), ControllerError)] == []

@@ -17,12 +17,14 @@ from pykraft.common.host import host_error
 from pykraft.common.node_thread import NodeThread, keep_sockets_from_children
 from pykraft.common.port_blocks import block_of
 from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.errors import ApiError
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.log.files import is_synced
 from pykraft.errors import root_causes
 from pykraft.faults.interceptors import ends_by_rule
 from pykraft.gate import KilledError
+from pykraft.protocol.errors import ErrorCode
 from pykraft.server.gated_node import NodeRunner
 from pykraft.server.node import Node
 from pykraft.server.running_clock import RunningClock, Stalls
@@ -230,12 +232,19 @@ class ControllerThread:
             raise ControllerEndedError(f"the controller at {self.address} is not running")
 
         async def call() -> T:
-            return await function(self.node)
+            node = self.node
+            try:
+                return await function(node)
+            except ApiError as error:
+                if error.code is ErrorCode.NOT_CONTROLLER and node.writer.has_stopped:
+                    raise ControllerEndedError(ended) from error
+                raise
 
+        ended = f"the controller at {self.address} ended during the call"
         try:
             return thread.wait_for(lambda: trio.from_thread.run(call, trio_token=run.token))
         except (KilledError, trio.Cancelled, trio.RunFinishedError) as error:
-            raise ControllerEndedError(f"the controller at {self.address} ended during the call") from error
+            raise ControllerEndedError(ended) from error
 
     def _main(self, run: _Run) -> None:
         sleep_s_max = VOTER_SLEEP_S_MAX if len(self.config.controller_quorum_voters) != 1 else math.inf
