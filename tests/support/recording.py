@@ -1,6 +1,7 @@
 """The pytest plugin behind `--record FILE`: appends one result for each test, and for each file that fails to load."""
 
 import shlex
+import textwrap
 import time
 
 from tests.support import results
@@ -8,6 +9,7 @@ from tests.support.profile import FIRST_SEED, NIGHTLY, PROFILE, nightly_environm
 from tests.support.results import FAILED, NIGHTLY_ONLY, PASSED, SKIPPED, Result
 
 NIGHTLY_REASON = "runs with PYKRAFT_PROFILE=nightly"
+CAUSE_CHARACTERS_MAX = 600
 
 
 def skip_reason(report):
@@ -36,11 +38,18 @@ class Recorder:
             results.append(self._path, _result(self._reports.pop(report.nodeid)))
 
 
+def _cause(report):
+    """Return the place and the error of a failure in one line, for a reader who has only the end of the output."""
+    crash = getattr(report.longrepr, "reprcrash", None)
+    return textwrap.shorten(str(crash or report.longrepr), CAUSE_CHARACTERS_MAX)
+
+
 def _result(reports):
     first, properties = reports[0], dict(reports[0].user_properties)
     outcome, detail = PASSED, ""
-    if any(each.failed for each in reports):
-        outcome, detail = FAILED, repeating_command(properties.get("sequence", first.nodeid))
+    if failed := [each for each in reports if each.failed]:
+        command = repeating_command(properties.get("sequence", first.nodeid))
+        outcome, detail = FAILED, f"{command}\n    {_cause(failed[0])}"
     elif skipped := [each for each in reports if each.skipped]:
         detail = skip_reason(skipped[0])
         outcome = NIGHTLY_ONLY if detail == NIGHTLY_REASON else SKIPPED

@@ -10,7 +10,8 @@ PASSED, FAILED, SKIPPED, NIGHTLY_ONLY = "passed", "failed", "skipped", "nightly"
 class Result(NamedTuple):
     """The outcome of a test, or of `count` tests of one of Kafka's classes. Times are in seconds since 1970.
 
-    `detail` is the command that repeats a failed test, the reason of a skipped one, or a warning about a passed one.
+    `detail` is the command that repeats a failed test with its error, the reason of a skipped one, or a warning about a
+    passed one.
     """
 
     tier: str

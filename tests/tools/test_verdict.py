@@ -45,6 +45,7 @@ def test_each_kind_of_result_is_counted_once(record, tmp_path, monkeypatch, caps
     output = capsys.readouterr().out
     assert output.endswith("\n1 passed, 3 failed, 1 skipped\n")
     assert "has 1 more tests" in output
+    assert "test_some.py:11: assert False\n" in output.partition("FAILED test_some.py::test_bad\n")[2]
     assert all(f".venv/bin/pytest test_some.py::test_{each}\n" in output for each in ("bad", "teardown", "crash"))
 
 
