@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pykraft import open_log
+from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.cli.main import main
 from pykraft.lab.cluster import Lab
 from pykraft.testing import kafka_cluster
@@ -32,6 +33,7 @@ class Site:
             kafka.controller.folder / "data",
             set(),
         )
+        self.saved = set()
         self.client = PlainClient({key: each.port for key, each in self.brokers.items()})
         self.client.create(2, "orders", [2, 3], min_isr)
         records = batch(*MESSAGES)
@@ -48,11 +50,21 @@ class Site:
             self.brokers[key].stop()
         eventually(lambda: open_log(self.log).image().brokers[key].fenced, f"broker {key} is fenced")
 
+    def copy(self, key):
+        for segment in self.brokers[key].folder.glob("data/orders-0/*.log"):
+            self.saved |= {
+                record.value for each in split_batches(segment.read_bytes()) for record in decode_records(each)
+            }
+
     def elect(self, topic, *, is_unclean):
         self.client.elect(next(filter(self.is_running, self.brokers)), topic, is_unclean=is_unclean)
 
 
 def test_the_advice_keeps_the_messages_of_a_follower_when_the_last_in_sync_replica_is_back_empty(tmp_path):
+    """In Kafka, the empty broker's AssignReplicasToDirs races with its unfencing, which elects it if that comes second.
+
+    The messages then survive only in the advised copy. Otherwise the advised election keeps them in the topic.
+    """
     with kafka_cluster(tmp_path, brokers=2, controller="kafka", **QUICK) as kafka:
         site = Site(kafka, min_isr=1)
         site.stop(3)
@@ -63,12 +75,12 @@ def test_the_advice_keeps_the_messages_of_a_follower_when_the_last_in_sync_repli
         _format(data, cluster_id, 2)
         site.replaced.add(2)
         site.start(2)
-        assert partition(site, "orders").leader == -1
+        is_empty_broker_elected = partition(site, "orders").leader == 2
 
         follow_advice(site)
 
         site.client.wait_state(3, "orders", lambda state: len(state.isr_nodes) == 2, "both are in sync")
-        assert len(site.client.read(3, "orders")) == len(MESSAGES)
+        assert (site.saved if is_empty_broker_elected else site.client.read(3, "orders")) == MESSAGES
 
 
 def test_a_broker_of_a_replay_takes_no_part_in_the_recorded_cluster(tmp_path):
