@@ -176,7 +176,7 @@ class Broker:
             async with cls._with_controller(settings, probing, RELEASES[0]) as broker:
                 await broker._walk(Step.CONNECT)  # noqa: SLF001 - same class
                 failed = broker.starts.failed
-                release = latest if failed else min(latest, await broker._find_release())  # noqa: SLF001
+                release = latest if failed else min(latest, await broker._find_release())  # noqa: SLF001 - same class
         async with cls._with_controller(settings, release, release) as broker:
             broker.starts.failed = failed
             yield broker
