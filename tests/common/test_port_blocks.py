@@ -16,7 +16,9 @@ from pykraft import testing
 from pykraft.common import port_blocks
 from pykraft.common.address import HostPort
 from pykraft.common.port_blocks import BLOCK_SIZE, PORTS, RECENT_BLOCKS_MAX
-from pykraft.lab.ports import HOST, free_port
+from pykraft.lab.ports import HOST, free_port, is_open
+from pykraft.testing.real_kafka import zookeeper
+from tests.support.profile import MANY_EXAMPLES
 from tests.toolkit.log.logs import INCIDENT
 
 NEIGHBOUR = """
@@ -164,3 +166,31 @@ def test_a_fixture_starts_and_restarts_beside_a_process_that_keeps_taking_free_p
             restart(fixture)
             assert addresses == addresses_of(fixture)
         assert all(HostPort.parse(each).port in PORTS for each in addresses.split(","))
+
+
+@contextmanager
+def real_node(name, folder):
+    if name == "zookeeper":
+        with zookeeper(folder) as server:
+            yield server
+    elif name == "kafka_cluster":
+        with testing.kafka_cluster(folder) as kafka:
+            yield kafka.brokers[0]
+    else:
+        with testing.kafka_migration(folder, brokers=1) as m:
+            yield m.broker(1)
+
+
+@pytest.mark.kafka
+@pytest.mark.nightly
+@pytest.mark.timeout(3000)
+@pytest.mark.usefixtures("neighbour")
+@pytest.mark.parametrize("name", ["zookeeper", "kafka_cluster", "kafka_migration"])
+def test_a_node_of_kafka_restarts_beside_a_process_that_keeps_taking_free_ports(name, tmp_path):
+    with real_node(name, tmp_path) as node:
+        address = node.address
+        for _ in range(100 if MANY_EXAMPLES else 2):
+            node.stop()
+            node.start()
+            assert (node.address, is_open(HostPort.parse(address).port)) == (address, True)
+    assert HostPort.parse(address).port in PORTS
