@@ -25,7 +25,9 @@ both_ways = pytest.mark.parametrize(
 
 @pytest.fixture
 def m(request, tmp_path):
-    with testing.kafka_migration(tmp_path, simulated=request.param, topics={"orders": 1}, **QUICK) as migration:
+    # Kafka's controller would elect the preferred leaders 5 s after its own election, in the middle of a test.
+    options = {**QUICK, "auto_leader_rebalance_enable": False}
+    with testing.kafka_migration(tmp_path, simulated=request.param, topics={"orders": 1}, **options) as migration:
         yield migration
 
 
