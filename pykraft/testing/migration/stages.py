@@ -140,12 +140,11 @@ class Stages:
             port, controller = await cluster.connected(), cluster.controller
             leaders_log = LeadersLog(controller_addresses(controller), cluster.security)
             try:
-                state = (await leaders_log.image()).zk_migration_state
+                if (await leaders_log.image()).zk_migration_state is ZkMigrationState.PRE_MIGRATION:
+                    raise ControllerError("the metadata has not been copied yet, so there is nothing to compare")
+                return (await checks.missing_writes(port, leaders_log.image, controller, settle_s))[0]
             except NodeRequestError as error:
                 raise ControllerError(f"there is no metadata log to compare ZooKeeper with: {error}") from error
-            if state is ZkMigrationState.PRE_MIGRATION:
-                raise ControllerError("the metadata has not been copied yet, so there is nothing to compare")
-            return (await checks.missing_writes(port, leaders_log.image, controller, settle_s))[0]
 
         return self._with_cluster(missing)
 

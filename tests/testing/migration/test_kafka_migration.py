@@ -19,6 +19,7 @@ from pykraft.testing import (
 )
 from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.controllers.start import node_of
+from pykraft.toolkit.migration.orchestrator.observation import checks
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.support.waiting import until
@@ -204,3 +205,18 @@ def test_a_controller_start_timeout_mentions_the_missing_cluster_id_znode(tmp_pa
         until(lambda: paths.CLUSTER_ID in error(), "the error names the znode", deadline_s=60)
     finally:
         c.stop()
+
+
+@pytest.mark.integration
+@simulated()
+def test_zk_diff_raises_a_controller_error_if_the_controller_ends_between_two_reads(kafka_migration, monkeypatch):
+    m, compare = kafka_migration, checks.missing_writes
+
+    async def compare_after_a_kill(*arguments):
+        await trio.to_thread.run_sync(m.controller.kill)
+        return await compare(*arguments)
+
+    m.advance("dual-write")
+    monkeypatch.setattr(checks, "missing_writes", compare_after_a_kill)
+    with pytest.raises(ControllerError, match="no metadata log to compare"):
+        m.zk_diff()
