@@ -19,6 +19,8 @@ from pykraft.protocol.messages import create_partitions_request as more
 from pykraft.protocol.messages import create_topics_request as create
 from pykraft.protocol.messages import elect_leaders_request as elect
 from pykraft.protocol.messages import incremental_alter_configs_request as configs
+from pykraft.protocol.messages import list_offsets_request as offsets
+from pykraft.protocol.messages import offset_for_leader_epoch_request as epochs
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
@@ -184,6 +186,29 @@ def test_records_groups_and_transactions_are_refused_at_once(m, stage, caplog):
         assert error_names(ask(m.broker(1).address, *request)) == ["UNSUPPORTED_VERSION"]
     for api in "Produce", "FindCoordinator":
         assert f"do not serve {api}: leave out simulated=True" in caplog.text
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("stage", [None, "finalized"])
+def test_offsets_are_those_of_empty_logs(m, stage):
+    def listed(broker, timestamp, *, topic="orders", replica_id=-1):
+        wanted = offsets.ListOffsetsTopic(topic, [offsets.ListOffsetsPartition(0, timestamp=timestamp)])
+        response = ask(broker.address, offsets.ListOffsetsRequestData(replica_id, topics=[wanted]), 8)
+        return error_names(response) or response.topics[0].partitions[0].offset
+
+    def epoch_errors(broker, topic):
+        wanted = epochs.OffsetForLeaderTopic(topic, [epochs.OffsetForLeaderPartition(0, -1, 0)])
+        return error_names(ask(broker.address, epochs.OffsetForLeaderEpochRequestData(topics=[wanted]), 4))
+
+    if stage:
+        m.advance(stage)
+    eventually(lambda: [listed(each, -1) for each in m.brokers].count(0) == 1, "one broker leads")
+    leader, follower = sorted(m.brokers, key=lambda each: listed(each, -1) != 0)
+    latest, earliest, max_timestamp, earliest_local, debugging_replica = -1, -2, -3, -4, -2
+    assert [listed(leader, each) for each in (earliest, earliest_local, max_timestamp, 5)] == [0, 0, -1, -1]
+    assert listed(follower, latest) == epoch_errors(follower, "orders") == ["NOT_LEADER_OR_FOLLOWER"]
+    assert listed(follower, latest, replica_id=debugging_replica) == 0
+    assert listed(leader, latest, topic="none") == epoch_errors(leader, "none") == ["UNKNOWN_TOPIC_OR_PARTITION"]
 
 
 @pytest.mark.integration

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Final
 
 from pykraft.broker.network.listener import Handler
 from pykraft.broker.state import BrokerState
@@ -19,6 +20,10 @@ from pykraft.protocol.messages.init_producer_id_response import InitProducerIdRe
 from pykraft.protocol.messages.list_offsets_request import ListOffsetsRequestData
 from pykraft.protocol.messages.offset_for_leader_epoch_request import OffsetForLeaderEpochRequestData
 
+_LATEST, _EARLIEST, _EARLIEST_LOCAL = -1, -2, -4
+_DEBUGGING_REPLICA: Final = -2
+"""The replica id with which tools read the offsets of a follower."""
+
 
 def handlers_of_empty_logs(broker: BrokerState) -> dict[ApiKey, Handler]:
     """Return the handlers for a broker's listener."""
@@ -29,17 +34,22 @@ def handlers_of_empty_logs(broker: BrokerState) -> dict[ApiKey, Handler]:
     }
 
 
-def _led(broker: BrokerState) -> set[tuple[str, int]]:
-    return {key for key, state in dict(broker.partitions).items() if state.leader == broker.broker_id}
+def _errors(broker: BrokerState, *, needs_leader: bool) -> dict[tuple[str, int], ErrorCode]:
+    """Return the error code with which the broker answers for each partition that it knows."""
+    return dict.fromkeys(broker.leaders, ErrorCode.NOT_LEADER_OR_FOLLOWER) | {
+        key: ErrorCode.NONE
+        for key, state in dict(broker.partitions).items()
+        if state.leader == broker.broker_id or not needs_leader
+    }
 
 
 async def _epoch_ends(broker: BrokerState, request: OffsetForLeaderEpochRequestData, version: int) -> Message:
-    led, response = _led(broker), epochs.OffsetForLeaderEpochResponseData()
+    errors, response = _errors(broker, needs_leader=True), epochs.OffsetForLeaderEpochResponseData()
     for topic in request.topics:
         ends = [
-            epochs.EpochEndOffset(0, each.partition, each.leader_epoch, 0)
-            if (topic.topic, each.partition) in led
-            else epochs.EpochEndOffset(ErrorCode.NOT_LEADER_OR_FOLLOWER, each.partition)
+            epochs.EpochEndOffset(code, each.partition)
+            if (code := errors.get((topic.topic, each.partition), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
+            else epochs.EpochEndOffset(0, each.partition, each.leader_epoch, 0)
             for each in topic.partitions
         ]
         response.topics.append(epochs.OffsetForLeaderTopicResult(topic.topic, ends))
@@ -48,15 +58,16 @@ async def _epoch_ends(broker: BrokerState, request: OffsetForLeaderEpochRequestD
 
 async def _list_offsets(broker: BrokerState, request: ListOffsetsRequestData, version: int) -> Message:
     """Report the offset 0 for the start and the end of a log, and none for a timestamp."""
-    led, response = _led(broker), offsets.ListOffsetsResponseData()
+    errors = _errors(broker, needs_leader=request.replica_id != _DEBUGGING_REPLICA)
+    response = offsets.ListOffsetsResponseData()
     for topic in request.topics:
         results = [offsets.ListOffsetsPartitionResponse(each.partition_index) for each in topic.partitions]
         for wanted, result in zip(topic.partitions, results, strict=True):
-            if (topic.name, wanted.partition_index) not in led:
-                result.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
+            if code := errors.get((topic.name, wanted.partition_index), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
+                result.error_code = code
             elif version == 0:
                 result.old_style_offsets = [0]
-            elif wanted.timestamp in (-1, -2):
+            elif wanted.timestamp in (_LATEST, _EARLIEST, _EARLIEST_LOCAL):
                 result.offset = 0
         response.topics.append(offsets.ListOffsetsTopicResponse(topic.name, results))
     return response
