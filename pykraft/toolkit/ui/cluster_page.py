@@ -209,13 +209,12 @@ class ClusterPage:
         `steps` maps consecutive step numbers to the URL parameters to render. The log is replayed once, and elements
         are reused while their part of the cluster is unchanged. Raises LogError, OSError.
         """
-        oldest = min(steps)
         size, kept, tabs = self._size, Kept(), dict[str, tuple[object, list[Node]]]()
         item = cache(partial(self._list.item, address=ClusterAddress(), is_chosen=False))
-        for step, health in self._with_health(oldest, max(steps)):
+        for step, health in self._with_health(min(steps), max(steps)):
             number, first = step.number, steps[step.number][0]
             forget(kept, step.delta.topics)
-            numbers = range(max(oldest, number - AROUND), min(size, number + AROUND + 1))
+            numbers = range(max(0, number - AROUND), min(size, number + AROUND + 1))
             items = [self._list.item(each, first, is_chosen=True) if each == number else item(each) for each in numbers]
             items = self._list.with_ends(items, numbers, size, ClusterAddress())
             title = e("div", e("h2", "What happened"), class_="top")

@@ -161,7 +161,9 @@ def test_an_export_has_no_dead_control_and_says_what_it_lacks(large_log, tmp_pat
     expect(page.locator("header")).to_contain_text("Change 504 of 605")
     slide(page, 20)
     expect(page.get_by_text("This file has only the latest 500 of the 605")).to_be_in_viewport()
-    expect(page.locator(".moments a:not([href])")).to_have_count(0)
+    earlier = page.locator(".moments a:not([href])")  # The changes that led to the first exported one are plain text.
+    expect(earlier).to_have_count(100)
+    expect(earlier.last).to_have_css("cursor", "auto")
 
 
 def test_back_restores_the_slider_and_the_search(small, open_page):
