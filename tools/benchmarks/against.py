@@ -27,7 +27,9 @@ ROOT: Final = Path(__file__).parents[2]
 NOW: Final = "now"
 RATIO_MAX: Final = 1.05
 ALONE: Final = {
-    **dict.fromkeys(("start", "log", "migrate", "admin"), ("--only", "pykraft", "--runs", "1")),
+    **dict.fromkeys(
+        ("start", "cluster", "log", "migrate", "failover", "large", "admin"), ("--only", "pykraft", "--runs", "1")
+    ),
     "codec": ("--peers", "", "--rounds", "1"),
 }
 """The options that run each benchmark once, for pykraft only. In all these benchmarks, lower figures are better."""
