@@ -26,7 +26,7 @@ from pykraft.journal.secrets import blank_response
 from pykraft.protocol.errors import ProtocolError
 from pykraft.transport import KafkaRequest
 
-SUITE: Final = "10"
+SUITE: Final = "11"
 """The version of the cases. It changes when a case checks something else than before."""
 FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
