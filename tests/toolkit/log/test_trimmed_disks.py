@@ -99,6 +99,27 @@ def test_a_replica_in_an_unknown_directory_is_not_taken_for_empty(tmp_path, has_
     assert [name for kind, name, _ in losses(incident.trimmed()) if kind == "empty-leader"] == ["orders"]
 
 
+@pytest.mark.parametrize("was_fenced", [True, False])
+@pytest.mark.parametrize("was_on_lost_disk", [True, False])
+def test_a_leader_is_in_doubt_if_it_assigns_a_replica_of_an_unknown_directory_after_losing_one_of_two(
+    tmp_path, capsys, was_fenced, was_on_lost_disk
+):
+    incident = Incident(tmp_path, [OLD, SPARE])
+    incident.create("orders", OLD if was_on_lost_disk else SPARE)
+    incident.log.roll()
+    incident.fail("orders")
+    incident.register(OLD, SPARE)
+    incident.unfence("orders")
+    if was_fenced:
+        incident.fail("orders")
+    incident.register(NEW, SPARE)
+    if was_on_lost_disk:
+        incident.assign("orders", NEW)
+    incident.unfence(*["orders"] * was_fenced)
+    main(["log", "diagnose", str(incident.trimmed())])
+    assert ("empty disk and become the leader of orders-0" in capsys.readouterr().out) == was_on_lost_disk
+
+
 @pytest.mark.parametrize("directory", [DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, DIRECTORY_LOST, NEW], ids=bytes.hex)
 def test_a_first_registration_is_no_lost_disk_if_no_partition_names_another_real_directory(tmp_path, directory):
     incident = Incident(tmp_path, [NEW] * (directory == NEW))

@@ -177,6 +177,8 @@ class HealthTracker:
             self.partitions.lose_directories(after, lost, is_all, image, mark)
         if is_first and after and after.directories and after.fenced:
             self.unproven.add_first_registration(after, image, has_lost_disk=bool(lost))
+        elif lost:
+            self.unproven.add_loss(key, image, mark)
         if lacks_past:
             self.brokers.undate(key)
 

@@ -289,7 +289,7 @@ def _doubts(moment: Moment) -> Iterator[str]:
     for broker, names in sorted(partitions.items()):
         yield (
             f"broker {broker} may have come back with an empty disk and become the leader of"
-            f" {some(sorted(names), NAMES_SHOWN_MAX)}, since the log no longer has its earlier log directories: check"
+            f" {some(sorted(names), NAMES_SHOWN_MAX)}, since the log no longer shows where its replicas were: check"
             " that the old messages are still there"
         )
     if health.unread:

@@ -2,7 +2,8 @@
 
 The proof of `empty-leader` is a registration that lacks a log directory of the previous one. If Kafka has deleted the
 previous one, a sign remains: the controller elects no replica in an unknown directory, so the broker must first assign
-the replica to its new one. An ordinary restart changes no assignment.
+the replica to its new one. An ordinary restart changes no assignment. The same sign counts if the loss of one of
+several directories is proven, but no remaining record shows which replicas it held.
 """
 
 from __future__ import annotations
@@ -46,8 +47,10 @@ class UnprovenLeaders:
         self.found: dict[PartitionKey, int] = {}
         self._outages: dict[PartitionKey, _Outage] = {}
         self._restarted_leaders: dict[PartitionKey, int] = {}
-        """The partitions that a broker leads after its first registration, in a directory that no record has named."""
+        """The partitions that a broker leads after it may have lost a directory, and whose own one no record names."""
         self._first_registered: set[int] = set()
+        self._losses: dict[int, int] = {}
+        """The offset of the latest registration with which each broker has provably lost a directory."""
 
     def forget_events(self) -> None:
         """Forget the elections so far."""
@@ -56,17 +59,28 @@ class UnprovenLeaders:
     def add_first_registration(self, broker: BrokerRegistration, image: MetadataImage, *, has_lost_disk: bool) -> None:
         """Note the start of a broker whose previous registration is deleted."""
         self._first_registered.add(broker.id)
+        self._add_led_partitions(broker.id, image)
         for topic in image.topics_by_id.values():
             for number, state in topic.partitions.items():
                 key = topic.id, number
-                if state.leader == broker.id and _hides_directories(state):  # It was back before it was fenced.
-                    self._restarted_leaders[key] = broker.id
                 if has_lost_disk and _may_be_elected(broker.id, state) and not _names_directory(broker.id, state):
                     if state.leader == broker.id:
                         self.found[key] = broker.id
                     else:
                         outage = self._outages.get(key, _Outage())
                         self._outages[key] = outage._replace(suspects=outage.suspects | {broker.id})
+
+    def add_loss(self, broker_id: int, image: MetadataImage, mark: Mark) -> None:
+        """Note a registration that lacks a directory of the previous one."""
+        self._losses[broker_id] = mark.offset
+        self._add_led_partitions(broker_id, image)
+
+    def _add_led_partitions(self, broker_id: int, image: MetadataImage) -> None:
+        """Note the partitions that a broker still leads, because it was back before it was fenced."""
+        for topic in image.topics_by_id.values():
+            for number, state in topic.partitions.items():
+                if state.leader == broker_id and _hides_directories(state):
+                    self._restarted_leaders[topic.id, number] = broker_id
 
     def add_steps(
         self, steps: Iterable[PartitionStep], image: MetadataImage, brokers: Mapping[int, BrokerHealth]
@@ -109,7 +123,7 @@ class UnprovenLeaders:
         suspects = {
             each
             for each in before.replicas
-            if _may_be_elected(each, before) and not _is_watched(each, outage, brokers)
+            if _may_be_elected(each, before) and not self._has_kept_disks(each, outage, brokers)
             if _hides_directories(before) or (_has_moved(each, before, after) and _lacks(each, before, image))
         }
         if suspects:
@@ -138,13 +152,23 @@ class UnprovenLeaders:
         is_failover = before.leader == UNKNOWN and after.isr != before.isr and leader not in self._first_registered
         if is_failover and time_ms - outage.assigned_ms > SAME_OPERATION_MS:
             return
-        if leader in outage.suspects or (UNKNOWN in outage.suspects and not _is_watched(leader, outage, brokers)):
+        if leader in outage.suspects or (
+            UNKNOWN in outage.suspects and not self._has_kept_disks(leader, outage, brokers)
+        ):
             self.found[key] = leader
         elif leader in self._first_registered and _hides_directories(after):
             # With several directories, a later assignment is as likely to be a move between them.
             broker = image.brokers.get(leader)
             if broker is not None and len(broker.directories) == 1:
                 self._restarted_leaders[key] = leader
+
+    def _has_kept_disks(self, broker_id: int, outage: _Outage, brokers: Mapping[int, BrokerHealth]) -> bool:
+        """Return whether the log shows that a broker has lost no directory since it led the partition."""
+        since = brokers[broker_id].directories_since if broker_id in brokers else None
+        if since is None or outage.began is None:
+            return False
+        kept_from = max(since.offset, self._losses.get(broker_id, -1))
+        return kept_from <= outage.began.offset and outage.last_leader in (broker_id, UNKNOWN)
 
 
 def _hides_directories(state: PartitionRegistration) -> bool:
@@ -169,11 +193,3 @@ def _lacks(broker_id: int, state: PartitionRegistration, image: MetadataImage) -
     broker = image.brokers.get(broker_id)
     is_registered = broker is not None and state.directory(broker_id) in broker.directories
     return _names_directory(broker_id, state) and not is_registered
-
-
-def _is_watched(broker_id: int, outage: _Outage, brokers: Mapping[int, BrokerHealth]) -> bool:
-    """Return whether the log shows each directory that a broker has lost since it led the partition."""
-    since = brokers[broker_id].directories_since if broker_id in brokers else None
-    if since is None or outage.began is None:
-        return False
-    return since.offset <= outage.began.offset and outage.last_leader in (broker_id, UNKNOWN)
