@@ -111,7 +111,7 @@ def save_broker(broker, directory, directory_id, whole_log):
         epochs = sorted(each for each in starts.items() if each[0] >= 0)
         write_replica(directory, f"{replica.topic}-{number}", topic_id, log.batches(0, log.end_offset), epochs)
     if whole_log is not None:
-        end = whole_log.place_of(broker.fetched_offset)
+        end = whole_log.reader.place_of(broker.fetched_offset)
         (directory / METADATA_DIRECTORY).mkdir()
         (directory / METADATA_DIRECTORY / end.path.name).write_bytes(end.path.read_bytes()[: end.position])
     return directory
