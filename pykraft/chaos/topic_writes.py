@@ -75,6 +75,7 @@ class TopicWrites:
         questionable = self._questionable_sends()
         self._once, self._is_ambiguous = logical_records(questionable, self._stored, habits)
         self._reprocessed = {content for content, sends in questionable.items() if repeated_only_by_redelivery(sends)}
+        self._ends_of_earlier_retries = _ends_of_earlier_retries(questionable.values())
 
     def _sends(
         self, wanted: Collection[Hashable], keys: Callable[[PartitionWrites, Fingerprints], Iterable[Hashable]]
@@ -170,9 +171,13 @@ class TopicWrites:
             what = f"{{records}} {{were}} {verb} by broker {attempt.broker} with acks={acks}, and then lost"
             yield _evidence("lost", what, *_explain_loss(send), attempt, _Place(send.writes, send.offset))
 
+    def _retry_due_s(self, send: Send) -> float:
+        """Return from when a failed send could be retried. A producer retries its earlier batches first."""
+        return max(send.attempt.ended_s, self._ends_of_earlier_retries.get(send.attempt, 0))
+
     def _has_later_success(self, send: Send) -> bool:
-        """Return whether the application wrote to the partition successfully after a send, with no restart between."""
-        return self._success_s.get((send.writes, send.attempt.incarnation), 0) > send.attempt.ended_s
+        """Return whether the application wrote to the partition after a retry was due, with no restart between."""
+        return self._success_s.get((send.writes, send.attempt.incarnation), 0) > self._retry_due_s(send)
 
     def _had_time_to_retry(self, send: Send) -> bool:
         return send.attempt.incarnation == len(self._restarts_s) or self._has_later_success(send)
@@ -186,11 +191,11 @@ class TopicWrites:
         failed = send.attempt
         if failed.incarnation == len(self._restarts_s):
             return False
-        success_s = self._success_s.get((send.writes, failed.incarnation), 0)
+        success_s, due_s = self._success_s.get((send.writes, failed.incarnation), 0), self._retry_due_s(send)
         is_restart_late = self._restarts_s[failed.incarnation] - success_s >= BACKOFF_S_MAX
-        has_written_again = self._last_write_s[failed.sequence.producer_id] > failed.ended_s
+        has_written_again = self._last_write_s[failed.sequence.producer_id] > due_s
         has_given_up = has_written_again and (failed.is_idempotent or is_restart_late)
-        return not has_given_up and success_s - failed.ended_s < BACKOFF_S_MAX
+        return not has_given_up and success_s - due_s < BACKOFF_S_MAX
 
     def _abandoned(self, sends: list[Send], *, is_stored: bool) -> Iterator[Evidence | Doubt]:
         first, last = sends[0].attempt, sends[-1].attempt
@@ -209,6 +214,24 @@ class TopicWrites:
             advice = remedies.RETRY
             found = _evidence("abandoned", what, advice, Harm.FAILS_WRITES, first, _Place(sends[0].writes, -1))
             yield found._replace(records=max(Counter(each.attempt for each in sends).values()))
+
+
+def _ends_of_earlier_retries(records: Iterable[list[Send]]) -> dict[Attempt, float]:
+    """Return for each batch when its producer last retried a record that it had sent to the partition before.
+
+    `records` has the sends of each record, in the order of their first sends.
+    """
+
+    def queue(send: Send) -> Hashable:
+        return send.writes, send.attempt.incarnation, send.attempt.sequence.producer_id
+
+    busy_s, found = defaultdict[Hashable, float](float), {}
+    for sends in records:
+        found |= {each.attempt: busy_s[queue(each)] for each in sends}
+        for failed, retry in pairwise(sends):
+            if failed.attempt.error is not None:
+                busy_s[queue(retry)] = max(busy_s[queue(retry)], retry.attempt.ended_s)
+    return found
 
 
 def _interrupted(failed: Attempt) -> Iterator[Doubt]:

@@ -164,6 +164,24 @@ def test_another_instances_write_does_not_show_that_a_killed_producer_had_given_
     assert [check.result for check in s.report().checks if check.kind == "abandoned"] == [result]
 
 
+@pytest.mark.parametrize("is_idempotent", [True, False])
+@pytest.mark.parametrize("goes_on", [True, False])
+def test_the_retry_of_an_earlier_batch_does_not_show_that_a_killed_producer_had_given_up(s, is_idempotent, goes_on):
+    def write(number, **options):
+        s.write(number, sequence=(1, number - 6) if is_idempotent else None, **options)
+
+    write(6, error="NOT_LEADER_OR_FOLLOWER")
+    write(7, error="NOT_LEADER_OR_FOLLOWER")
+    s.now_s += 2
+    write(6)
+    s.now_s += 2
+    if goes_on:
+        write(8)
+    s.recorder.on_restart()
+    s.write(*all_but(6, 7, *[8] * goes_on))
+    assert ("abandoned" in {each.kind for each in s.report().findings}) == goes_on
+
+
 @pytest.mark.parametrize(("after_s", "result"), [(0.1, "not_checked"), (5, "failed")])
 def test_a_producer_without_idempotence_is_not_blamed_if_a_kill_may_have_cut_its_backoff(s, after_s, result):
     s.write(6)
