@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import compileall
 import json
+import math
 import os
 import re
 import statistics
@@ -48,8 +49,9 @@ class Row(NamedTuple):
 
     @property
     def ratio(self) -> float:
-        """The current median divided by the earlier commit's median."""
-        return statistics.median(self.now) / statistics.median(self.before)
+        """The current median divided by the earlier commit's median. A count that stays 0 has the ratio 1."""
+        before, now = statistics.median(self.before), statistics.median(self.now)
+        return now / before if before else math.inf if now else 1.0
 
     def __str__(self) -> str:
         mark = "  WORSE" if self.ratio > RATIO_MAX else ""
