@@ -73,7 +73,8 @@ class KafkaDump(Dump):
             yield from read
 
     def _hides_secret(self, texts: list[str]) -> bool:
-        return self.release is None and any(HIDDEN_JSON in each for each in texts)
+        start = HIDDEN_JSON[:3]  # This ends with a rare letter, so its search skips most of the text.
+        return self.release is None and any(start in each and HIDDEN_JSON in each for each in texts)
 
     def plain_batch(self, header: BatchHeader, position: int, values: list[bytes], payloads: list[str]) -> str:
         offset, length, epoch, _, crc, _, last_delta, time_ms, max_time_ms, _, _, _, count = header
