@@ -46,12 +46,17 @@ def test_an_export_over_the_size_limit_keeps_only_the_latest_metadata_changes(
     page = open_page(path.as_uri())
     slide(page, 0)
     expect(page.locator("header")).to_contain_text("Change 13 of 17")
-    expect(page.locator(".moments a")).to_have_count(5)
+    expect(page.locator(".moments a[href]")).to_have_count(5)
+    expect(page.locator(".moments a:not([href])")).to_have_count(12)
     expect(page.get_by_text("This file has only the latest 5 of the 17")).to_be_in_viewport()
 
 
 @pytest.mark.integration
-def test_an_anonymised_export_has_no_names_addresses_or_paths(tmp_path: Path) -> None:
+@pytest.mark.parametrize("steps_max", [1, export.STEPS_MAX])
+def test_an_anonymised_export_has_no_names_addresses_or_paths(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps_max: int
+) -> None:
+    monkeypatch.setattr(export, "STEPS_MAX", steps_max)
     path = tmp_path / "cluster.html"
     assert main(["log", "view", "--anonymise", "--export", str(path), str(CONTROLLER_DATA)]) == 0
     text = path.read_text("utf-8")
