@@ -225,7 +225,7 @@ def _ends_of_earlier_retries(records: Iterable[list[Send]]) -> dict[Attempt, flo
     def queue(send: Send) -> Hashable:
         return send.writes, send.attempt.incarnation, send.attempt.sequence.producer_id
 
-    busy_s, found = defaultdict[Hashable, float](float), {}
+    busy_s, found = defaultdict[Hashable, float](float), dict[Attempt, float]()
     for sends in records:
         found |= {each.attempt: busy_s[queue(each)] for each in sends}
         for failed, retry in pairwise(sends):
