@@ -3,6 +3,8 @@
 Playwright's own actions set values directly, and scroll even what a wheel cannot.
 """
 
+import re
+
 from playwright.sync_api import expect
 
 from tests.support.waiting import until
@@ -62,10 +64,15 @@ def write(field, text):
 
 
 def choose(select, text):
-    """Open a drop-down list, and choose the entry that begins with `text` by typing that."""
+    """Open a drop-down list, and choose the entry that begins with `text` with the arrow keys.
+
+    Typing the text would choose another entry on a loaded machine, since the browser forgets it after a second's pause.
+    """
+    entry = select.locator("option").filter(has_text=re.compile(f"^{re.escape(text)}")).first
+    position = entry.evaluate("option => option.index")
     click(select)
-    select.page.keyboard.type(text)
-    select.page.keyboard.press("Enter")
+    for key in "Home", *["ArrowDown"] * position, "Enter":
+        select.page.keyboard.press(key)
 
 
 def _on_timeline(page, step):
