@@ -126,7 +126,8 @@ def test_a_cut_off_leader_is_fenced_and_truncates_its_unreplicated_records_on_re
     write(clients, topic, b"a")
     target.broker(1).cut_off()
     wait_state(target, topic, 2, {2, 3})
-    assert not produce(target, topic, batch(b"b"), via=2).error_code
+    # Kafka's Metadata names the new leader a moment before that broker takes writes.
+    until(lambda: not produce(target, topic, batch(b"b"), via=2).error_code, "broker 2 leads", deadline_s=DEADLINE_S)
     assert target.partition(topic, via=1).leader_id == 1
     assert produce(target, topic, batch(b"lost"), acks=1).base_offset == 1
     assert produce(target, topic, batch(b"lost too"), timeout_ms=50).error_code == ErrorCode.REQUEST_TIMED_OUT
