@@ -78,7 +78,6 @@ WIDE: Final = (*TOPICS, "huge topic")
 LONG: Final = (*TOPICS, "segments", "outage")
 OWN: Final = ("",)
 """The shapes of a stage that generates its own input."""
-_COLLECTION: Final = "a full garbage collection can fall into the large run, since a test's process is never frozen"
 
 
 def command(line: str, *, is_forked: bool = True) -> Work:
@@ -343,7 +342,7 @@ ROWS: Final = (
     admin(on.controller, WIDE, LINEAR, ElectLeadersRequestData(0, None), 2, "of all"),
     Row("cluster(from_log=)", on.files, WIDE, LINEAR, start_of(on.cluster)),
     admin(on.cluster, TOPICS, FIXED, _METADATA, 12, "of one topic"),
-    admin(on.cluster, WIDE, LINEAR, MetadataRequestData(None, False), 12, "of all")._replace(why=_COLLECTION),
+    admin(on.cluster, WIDE, LINEAR, MetadataRequestData(None, False), 12, "of all"),
     admin(on.cluster, TOPICS, FIXED, DescribeTopicPartitionsRequestData([TopicRequest(TOPIC)]), 0),
     admin(on.cluster, TOPICS, FIXED, DescribeClusterRequestData(), 1),
     admin(on.cluster, TOPICS, FIXED, _CONFIGS, 4),
@@ -358,8 +357,8 @@ ROWS: Final = (
         "create_topic() and delete_topic()", on.cluster, TOPICS, FIXED, lambda t: _topic_life_of(t.handle, t.new_name())
     ),
     Row("IncrementalAlterConfigs", on.cluster, TOPICS, FIXED, _alter_config),
-    Row("Produce to all partitions", on.cluster, WIDE, LINEAR, _produce_to_all, _COLLECTION),
-    Row("a broker's restart", on.cluster, WIDE, LINEAR, _restart_broker, _COLLECTION),
+    Row("Produce to all partitions", on.cluster, WIDE, LINEAR, _produce_to_all),
+    Row("a broker's restart", on.cluster, WIDE, LINEAR, _restart_broker),
     route(on.cluster_command, TOPICS, FIXED, "GET /cluster"),
     route(on.cluster_command, TOPICS, FIXED, "GET /faults"),
     route(on.cluster_command, TOPICS, FIXED, "GET /records?topic=topic-1"),
