@@ -111,6 +111,9 @@ def main() -> int:
                 for figure, value in _measure(tree, args.benchmark, options).items():
                     runs[name][figure].append(value)
     tables = {commit: rows(runs[commit], runs[NOW]) for commit in commits}
+    if not all(tables.values()):
+        progress(f"nothing was compared, because the commits have no figure of {args.benchmark} in common")
+        return 2
     if args.json:
         print(json.dumps(runs, indent=1))
     else:
