@@ -47,7 +47,7 @@ class UnprovenLeaders:
         self.found: dict[PartitionKey, int] = {}
         self._outages: dict[PartitionKey, _Outage] = {}
         self._restarted_leaders: dict[PartitionKey, int] = {}
-        """The partitions that a broker leads after it may have lost a directory, and whose own one no record names."""
+        """The partitions whose leader may have lost a log directory, if no record shows where their replica was."""
         self._first_registered: set[int] = set()
         self._losses: dict[int, int] = {}
         """The offset of the latest registration with which each broker has provably lost a directory."""
