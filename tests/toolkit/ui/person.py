@@ -27,9 +27,15 @@ _MIDDLE = """(element) => {
 _FRAMES = "() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))"
 
 
+def _wait_for_answer(page):
+    """Wait until the page shows the result of the last key or click, and no longer that of an earlier one."""
+    expect(page.locator("[aria-busy]")).to_have_count(0)
+
+
 def reach(target):
     """Turn the wheel until the pointer can touch an element, and return where that is."""
     page, places = target.page, []
+    _wait_for_answer(page)
     expect(target).to_be_visible()
 
     def is_reached():
@@ -61,6 +67,7 @@ def write(field, text):
     click(field)
     field.page.keyboard.press("ControlOrMeta+a")
     field.page.keyboard.type(text) if text else field.page.keyboard.press("Delete")
+    _wait_for_answer(field.page)
 
 
 def choose(select, text):
@@ -73,9 +80,11 @@ def choose(select, text):
     click(select)
     for key in "Home", *["ArrowDown"] * position, "Enter":
         select.page.keyboard.press(key)
+    _wait_for_answer(select.page)
 
 
 def _on_timeline(page, step):
+    _wait_for_answer(page)
     slider = page.get_by_label("Moment").and_(page.locator(f"//input[@max > {step}]"))
     expect(slider).to_be_visible()
     box, size = slider.bounding_box(), int(slider.get_attribute("max"))
@@ -85,6 +94,7 @@ def _on_timeline(page, step):
 def slide(page, step):
     """Click on a step of the timeline, once enough steps have loaded."""
     page.mouse.click(*_on_timeline(page, step))
+    _wait_for_answer(page)
 
 
 def drag(page, first, last):
@@ -94,3 +104,4 @@ def drag(page, first, last):
     page.mouse.down()
     page.mouse.move(page.viewport_size["width"] - 1 if last is None else _on_timeline(page, last)[0], y, steps=8)
     page.mouse.up()
+    _wait_for_answer(page)

@@ -59,8 +59,10 @@ def test_a_live_update_during_navigation_does_not_undo_the_click(open_page: Open
         clicked = held(2)
         with page.expect_event("requestfinished"):
             news.fulfill(json={"version": "later"})
+        expect(page.locator("#view")).to_have_attribute("aria-busy", "true")
         clicked.continue_()
         held(3)  # The page asks for news again when it has shown everything.
+        expect(page.locator("[aria-busy]")).to_have_count(0)
         expect(page.get_by_role("link", name="Requests")).to_have_attribute("aria-current", "page")
         page.goto("about:blank")
 

@@ -114,9 +114,13 @@ async function ask(address, method = "GET") {
 // `keep` says what becomes of the address of the page: a "new" entry of its history, the "same" one, or "none".
 function show(query, keep) {
   wanted = { query, keep: keep === "same" && wanted?.keep === "new" ? "new" : keep };
+  if (query !== null) view.setAttribute("aria-busy", "true");
   asking ??= answerWanted().finally(() => { asking = null; });
   return asking;
 }
+
+// Whether the reader has asked for something that has not been sent yet. A refresh does not count.
+const hasQuestion = () => Boolean(wanted) && wanted.query !== null;
 
 // Shows the page's address again, as it is after whatever the reader has asked for meanwhile.
 const refresh = () => (wanted ? asking : show(null, "none"));
@@ -134,11 +138,12 @@ async function answerWanted() {
       }
       view.dataset.version = answer.version;
       if (keep === "new") history.pushState(null, "", placeOf(answer.link));
-      if (keep === "same" && (!wanted || wanted.query === null)) history.replaceState(null, "", placeOf(answer.link));
+      if (keep === "same" && !hasQuestion()) history.replaceState(null, "", placeOf(answer.link));
       notice.textContent = answer.note ?? "";
     } catch (error) {
       notice.textContent = `This moment cannot be shown: ${error.message}`;
     }
+    if (!hasQuestion()) view.removeAttribute("aria-busy");
   }
 }
 
