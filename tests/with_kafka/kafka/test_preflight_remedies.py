@@ -76,4 +76,5 @@ def test_a_broker_restarts_only_after_the_remedies_of_the_preflight(lab, capsys)
         follow(finding["remedy"], zookeeper.address)
     broker.start()
     until(lambda: stored_messages(broker) == MESSAGES, "the broker has all messages", deadline_s=DEADLINE_S, poll_s=0.2)
-    assert blockers() == []
+    # The consumer has made the broker create __consumer_offsets, whose partitions are blockers until they have leaders.
+    until(lambda: not blockers(), "the preflight finds no blocker", deadline_s=DEADLINE_S, poll_s=0.2)
