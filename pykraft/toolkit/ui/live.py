@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.common import collector, real_time
+from pykraft.common import collector
 from pykraft.common.address import HostPort
 from pykraft.journal.request import Request
 from pykraft.server.event_loop import favour_event_loop
@@ -23,7 +23,7 @@ from pykraft.toolkit.ui import clients_page
 from pykraft.toolkit.ui.address import LinkError
 from pykraft.toolkit.ui.clients_view import ClientsView
 from pykraft.toolkit.ui.conversation_page import ConversationPage
-from pykraft.toolkit.ui.live_cluster import IDLE_S, LiveCluster
+from pykraft.toolkit.ui.live_cluster import LiveCluster
 from pykraft.toolkit.ui.live_state import QueryRunner, UnansweredError
 from pykraft.toolkit.ui.page import Reading, View
 from pykraft.toolkit.ui.page_process import Update
@@ -48,7 +48,8 @@ class LivePages:
         self._links = {**PAGES, "Clients": clients_page.LINK} if has_clients else PAGES
         self._clients: ClientsView | None = None
         self._are_clients_current = True
-        self._clients_shown_s = -IDLE_S
+        self._were_clients_shown = False
+        """Whether a browser has asked for the clients page since its last update."""
         self._requests = ConversationPage(Reading(name, self._links))
         self._cluster = LiveCluster(ask, ask_slowly, self._links, self._requests.cause)
 
@@ -72,7 +73,7 @@ class LivePages:
     def _clients_page(self, query: Mapping[str, str]) -> View | None:
         if query.get("page") != "clients" or "Clients" not in self._links:
             return None
-        self._clients_shown_s = real_time.monotonic()
+        self._were_clients_shown = True
         return clients_page.clients_page(self._clients, 0, self._links, is_current=self._are_clients_current)
 
     def send_again(self, number: int) -> None:
@@ -101,9 +102,10 @@ class LivePages:
         if view is not None:
             self._requests.topic_names.update(view.topic_names)
             self._clients = view
-        # The timeline runs on while nothing else changes.
-        is_open = real_time.monotonic() - self._clients_shown_s < IDLE_S
-        if has_news or (view is not None and is_open):
+        # The timeline runs on while nothing else changes. A browser asks again only after news, so each view needs
+        # some, however late this update is.
+        if has_news or (view is not None and self._were_clients_shown):
+            self._were_clients_shown = False
             on_more()
 
     @property

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import urllib.error
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,8 +16,10 @@ from playwright.sync_api import expect
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.broker.state import SimulatedBrokerError
+from pykraft.common import real_time
 from pykraft.testing import Quorum
 from pykraft.toolkit.ui import page_process
+from pykraft.toolkit.ui.clients_view import ClientsView
 from pykraft.toolkit.ui.cluster_page import ClusterPage
 from pykraft.toolkit.ui.live import LivePages
 from tests.support.command import started
@@ -147,3 +150,14 @@ def test_a_view_rendered_while_new_data_arrives_has_an_older_version_than_that_d
 
     monkeypatch.setattr(ClusterPage, "show", show_while_news_arrive)
     assert pages.show({}).version < pages.version
+
+
+def test_a_late_update_still_refreshes_an_open_clients_page_once(monkeypatch):
+    pages, news = LivePages("pykraft", iter(()), None, None, has_clients=True), []
+    pages.show({"page": "clients"})
+    later_s = real_time.monotonic() + 60
+    monkeypatch.setattr(real_time, "monotonic", lambda: later_s)
+    view = ClientsView(0, 60, None, (), (), (), {}, (), (), 0, {})
+    for number in range(2):
+        pages._take_clients(view, partial(news.append, number))
+    assert news == [0]
