@@ -5,6 +5,7 @@ from playwright.sync_api import expect
 
 from pykraft.testing import WaitTimeoutError, cluster
 from tests.chaos.wire import PATIENT, commit, coordinator, produce, until
+from tests.support import waiting
 from tests.toolkit.ui.live_pages import cells, opened, transact
 from tests.toolkit.ui.person import PHONE, follow
 
@@ -79,10 +80,14 @@ def test_a_group_whose_coordinator_is_dead_is_unavailable(c, page):
 
 
 def test_the_timeline_runs_on_while_the_clients_are_idle(open_page):
+    def last_tick_s():
+        return int(page.locator(".axis text").last.text_content().removesuffix(" s"))
+
     with cluster(brokers=1, **PATIENT) as c, opened(open_page, c, "?page=clients") as page:
         for api in ("Fetch", "BrokerHeartbeat"):  # Their requests would refresh the page.
             c.controllers[c.node_id].on(api, hold=True, times=None, optional=True)
-        expect(page.locator(".axis")).to_contain_text("6 s")
+        later_s = last_tick_s() + 6
+        waiting.until(lambda: last_tick_s() >= later_s, f"the timeline to reach {later_s} s", deadline_s=60)
 
 
 def test_the_pages_of_a_cluster_that_has_ended_say_so_and_ask_no_more(open_page):
