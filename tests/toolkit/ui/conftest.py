@@ -15,8 +15,9 @@ except ModuleNotFoundError as error:
         "`tools/setup fast` leaves out Playwright: run `tools/test integration tests/toolkit/ui`"
     ) from error
 
+from tests.toolkit.ui.file_pages import serving
 from tests.toolkit.ui.person import LAPTOP
-from tools.manual.screenshots import browser_path, launched, serving
+from tools.manual.screenshots import browser_path, launched
 
 # How long a condition may take on a machine that does other things, too.
 expect.set_options(timeout=30_000)

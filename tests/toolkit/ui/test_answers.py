@@ -10,8 +10,8 @@ from pykraft.testing.example_log import EXAMPLE_LOG
 from tests.support.in_process import run
 from tests.toolkit.log.logs import Log, change, config, objects, topic
 from tests.toolkit.log.samples import DATA
+from tests.toolkit.ui.file_pages import serving
 from tests.toolkit.ui.person import click, follow, write
-from tools.manual.screenshots import serving
 
 pytestmark = pytest.mark.integration
 

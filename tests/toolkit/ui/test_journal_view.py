@@ -18,9 +18,9 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
 from tests.toolkit.log.samples import DATA
 from tests.toolkit.ui.conftest import Open, Serve
+from tests.toolkit.ui.file_pages import serving
 from tests.toolkit.ui.person import choose, follow, slide, write
 from tests.toolkit.ui.readable import check_readable
-from tools.manual.screenshots import serving
 
 pytestmark = pytest.mark.integration
 

@@ -15,9 +15,9 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from tests.toolkit.log.samples import CONTROLLER_DATA, DATA, SEGMENT, batches, recorded
 from tests.toolkit.ui.conftest import Open, Serve
+from tests.toolkit.ui.file_pages import serving
 from tests.toolkit.ui.person import click, follow, slide, write
 from tests.toolkit.ui.readable import check_readable
-from tools.manual.screenshots import serving
 
 pytestmark = pytest.mark.integration
 

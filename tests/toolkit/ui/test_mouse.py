@@ -17,10 +17,10 @@ from tests.support.command import started
 from tests.support.in_process import run
 from tests.toolkit.log.logs import Log, broker, change, topic
 from tests.toolkit.log.samples import DATA
+from tests.toolkit.ui.file_pages import serving
 from tests.toolkit.ui.live_pages import opened
 from tests.toolkit.ui.person import LAPTOP, PHONE, choose, click, drag, follow, reach, slide, write
 from tests.toolkit.ui.readable import check_readable
-from tools.manual.screenshots import serving
 
 pytestmark = pytest.mark.integration
 
