@@ -76,11 +76,16 @@ def choose(select, text):
     Typing the text would choose another entry on a loaded machine, since the browser forgets it after a second's pause.
     """
     entry = select.locator("option").filter(has_text=re.compile(f"^{re.escape(text)}")).first
-    position = entry.evaluate("option => option.index")
-    click(select)
-    for key in "Home", *["ArrowDown"] * position, "Enter":
-        select.page.keyboard.press(key)
-    _wait_for_answer(select.page)
+
+    def has_stayed_in_place():
+        position = entry.evaluate("option => option.index")
+        click(select)
+        for key in "Home", *["ArrowDown"] * position, "Enter":
+            select.page.keyboard.press(key)
+        _wait_for_answer(select.page)
+        return entry.evaluate("option => option.index") == position  # A live page may have inserted an entry above.
+
+    until(has_stayed_in_place, f"the entry {text} to stay in its place", deadline_s=60)
 
 
 def _on_timeline(page, step):
