@@ -37,6 +37,8 @@ def select_failure(page, client):
     follow(page, "Errors")
     write(page.get_by_label("Search"), client)
     expect(page.locator(".lines .who")).to_have_text([client])
+    # A request that a rule has hit can be listed before it ends, and then the page offers a rule that holds it.
+    expect(page.locator(".exchange dl")).not_to_contain_text("no response yet")
 
 
 def test_the_rule_for_a_consumers_fetch_fails_no_other_fetch(c, page):
