@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.kafka, pytest.mark.timeout(300)]
 
 TIMEOUT_S = 90.0
 TOPICS = {"during-dual-write": 3, "orders": 8, "payments.v1": 3, "under_score": 3}
+RECORDED_PORTS = {34817, 45303, 54419}
 
 
 @pytest.mark.nightly
@@ -52,7 +53,9 @@ def test_a_real_broker_serves_metadata_from_a_recorded_log(lab: Lab) -> None:
     broker = lab.kraft_broker(100, str(ready["cluster_id"]), voters)
     response = _metadata(broker.port)
     assert {topic.name: len(topic.partitions) for topic in response.topics} == TOPICS
-    assert {(one.node_id, one.port) for one in response.brokers} == {(0, 19092), (1, 45303), (7, 54419)}
+    ports = {one.node_id: one.port for one in response.brokers}
+    assert (ports.keys(), ports[0]) == ({0, 1, 7}, 19092)
+    assert not RECORDED_PORTS & set(ports.values()), "a replay isolates its brokers from the recorded cluster"
     partitions = [partition for topic in response.topics for partition in topic.partitions]
     assert {replica for partition in partitions for replica in partition.replica_nodes} == {0, 1, 7}
     broker.stop()
