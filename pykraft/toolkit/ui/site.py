@@ -100,8 +100,9 @@ class Site:
         return await self._in_thread(_html, self._first_view, query)
 
     def _first_view(self, query: Mapping[str, str]) -> View:
-        opening = self._page.opening(query)  # Before `is_read`: with the final version it would never refresh.
-        return self._page.show(query) if self._page.is_read else opening
+        # Only the selected page decides: of a live cluster's pages, one may be read long before another.
+        opening = self._page.opening(query)
+        return opening if opening.is_opening else self._page.show(query)
 
     async def _more(self, query: Mapping[str, str]) -> dict[str, int]:
         """Wait until the page's version differs from the browser's or the long poll times out, and

@@ -19,10 +19,13 @@ from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.toolkit.ui import conversation_page
+from pykraft.toolkit.ui.changes import Changes
 from pykraft.toolkit.ui.conversation_page import ConversationPage
 from pykraft.toolkit.ui.elements import to_html
+from pykraft.toolkit.ui.live import LivePages
 from pykraft.toolkit.ui.page import Reading
-from pykraft.toolkit.ui.page_process import new_requests
+from pykraft.toolkit.ui.page_process import Update, new_requests
+from pykraft.toolkit.ui.site import Site
 from pykraft.transport import KafkaRequest
 from tests.journal.frames import exchange
 from tests.toolkit.log.samples import DATA
@@ -172,3 +175,13 @@ def test_a_page_that_has_read_its_file_calls_gc_freeze_only_in_a_process_of_pykr
     with patch("gc.freeze") as freeze:
         Reading("journal").run([], lambda: None)
     assert freeze.called == is_own_process
+
+
+async def test_the_requests_of_a_live_cluster_are_shown_while_its_log_is_still_read():
+    with JOURNAL.open("rb") as stream:
+        update = Update([*read_journal(stream, str(JOURNAL))], None, {})
+    pages = LivePages("pykraft", iter([update]), None, None, has_clients=False)
+    pages.reads[1](lambda: None)
+    assert not pages.is_read
+    content = await Site(pages, Changes())._first({"page": "requests"})
+    assert b"BrokerHeartbeat" in content.body
