@@ -113,6 +113,21 @@ def test_a_live_list_of_requests_stays_where_the_reader_has_scrolled(open_page):
         expect(page.locator(".lines [aria-current]")).to_be_in_viewport()
 
 
+def test_the_end_of_the_timeline_follows_although_requests_have_arrived_that_the_page_lacks(open_page):
+    with cluster(brokers=1, **PATIENT) as c, opened(open_page, c, "?page=requests&api=Metadata") as page:
+        metadata(c.broker(1), "early.")
+        expect(page.locator(".lines [aria-current]")).to_contain_text("early.")
+        page.route("**/more?*", lambda route: None)  # The page gets no more news.
+        page.reload()
+        slide(page, 1)
+        metadata(c.broker(1), "late.")
+        with opened(open_page, c, "?page=requests&api=Metadata") as other:
+            expect(other.locator(".lines [aria-current]")).to_contain_text("late.")
+        box = page.get_by_label("Moment").bounding_box()
+        page.mouse.click(box["x"] + box["width"] - 1, box["y"] + box["height"] / 2)
+        expect(page.get_by_label("Moment")).to_have_attribute("aria-valuetext", "newest")
+
+
 def test_a_live_list_with_one_request_goes_on_to_select_the_newest(open_page):
     with cluster(brokers=1, **PATIENT) as c, opened(open_page, c, "?page=requests&api=Metadata") as page:
         for name in ("first", "second", "third"):

@@ -185,7 +185,12 @@ async function act(form) {
   }
 }
 
-const formQuery = (form) => `?${new URLSearchParams(new FormData(form))}`;
+function formQuery(form) {
+  const words = new URLSearchParams(new FormData(form)), slider = form.elements.step;
+  // The slider's end means the newest moment, also if the server has more steps by now.
+  if (slider && slider.value === slider.max) words.delete("step");
+  return `?${words}`;
+}
 
 function withChoices(query) {
   const words = new URLSearchParams(place());
