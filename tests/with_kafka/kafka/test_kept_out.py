@@ -91,5 +91,6 @@ def test_a_denied_user_stays_denied_through_the_steps_of_the_manual(tmp_path, mo
             with started(*manual.command("controller")):
                 assert run(*manual.command("migration wait")).code == 0
                 assert denied_count(guest) == len(ATTEMPTS)
-                assert run(*status).code == 0
+                # The copy does not wait for the broker's unfencing, and a fenced broker blocks the status.
+                until(lambda: run(*status).code == 0, "the migration is on track", deadline_s=DEADLINE_S)
         assert "orders" in zookeeper.get_children("/brokers/topics")
