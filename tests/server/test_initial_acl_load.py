@@ -90,9 +90,10 @@ def test_voters_that_are_no_super_users_elect_nobody_and_say_why(caplog, tmp_pat
         for each in q.controllers.values():
             thread_of(each).launch()
         until(lambda: "No leader for" in caplog.text, "a voter warns", deadline_s=30)
+        # The voters stop one after the other, so a later warning may report a refused connection.
+        lines = [each.getMessage() for each in caplog.records if each.levelname == "WARNING"]
     finally:
         q.stop()
-    lines = [each.getMessage() for each in caplog.records if each.levelname == "WARNING"]
     assert 1 <= sum("'User:voter' is not in super.users" in each for each in lines) <= 2
     assert all("super.users" in each for each in lines if "No leader for" in each)
 
