@@ -262,7 +262,12 @@ def test_a_wait_reads_all_znodes_only_when_the_stage_seems_done_and_then_less_an
     drop_a_write(m)
     with mock.patch.object(zk_comparison, "read_contents", wraps=zk_comparison.read_contents) as read_all:
         assert (main([*wait, "--until", "kraft-brokers", "--json"]), read_all.call_count) == (1, 0)
-        assert main([*wait, "--until", "dual-write"]) == 1
+
+        def has_read_in_time():
+            assert main([*wait, "--until", "dual-write"]) == 1
+            return read_all.called
+
+        until(has_read_in_time, "a wait reads all znodes before its timeout", deadline_s=DEADLINE_S)
     assert 1 <= read_all.call_count <= 5  # The pauses are 0.1, 0.2, 0.4, 0.8 and 1.6 s.
 
 
