@@ -34,7 +34,7 @@ def encoded(part):
 class RawClient:
     """A connection, with a new session or with that of the client `resumes`. `session_id` is 0 if it has expired."""
 
-    def __init__(self, address, resumes=None, timeout_ms=10_000):
+    def __init__(self, address, resumes=None, timeout_ms=WAIT_S * 1000):
         host, _, port = address.rpartition(":")
         self.socket = socket.create_connection((host, int(port)), WAIT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -39,7 +39,7 @@ def is_alive(client):
 
 
 def test_a_write_in_this_process_fires_a_clients_watch_and_the_reverse_is_visible(listening):
-    client, seen = KazooClient(listening.address), SimpleQueue()
+    client, seen = KazooClient(listening.address, timeout=WAIT_S), SimpleQueue()
     client.start(WAIT_S)
     with closing(client):
         client.DataWatch("/controller", lambda data, _: seen.put(data))

@@ -33,7 +33,7 @@ def m(request, tmp_path):
 
 @pytest.fixture
 def zk(m):
-    with closing(KazooClient(m.zookeeper.address)) as client:
+    with closing(KazooClient(m.zookeeper.address, timeout=WAIT_S)) as client:
         client.start(WAIT_S)
         yield client
         client.stop()

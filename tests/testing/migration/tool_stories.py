@@ -141,7 +141,7 @@ class Tool:
     """A client of one migration's brokers and ZooKeeper."""
 
     def __init__(self, m):
-        self.m, self.zk, self._events = m, KazooClient(m.zookeeper.address), []
+        self.m, self.zk, self._events = m, KazooClient(m.zookeeper.address, timeout=TIMEOUT_S), []
         self.zk.start(TIMEOUT_S)
 
     def close(self):
