@@ -67,7 +67,8 @@ class Client:
 
 @contextmanager
 def client_of(release):
-    with pykraft_side(release, {"offsets.commit.timeout.ms": 200}) as side:
+    no_aborts = {"transaction.abort.timed.out.transaction.cleanup.interval.ms": 10**8}
+    with pykraft_side(release, {"offsets.commit.timeout.ms": 200} | no_aborts) as side:
         transactions.prepare(side)
         yield Client(side)
 
@@ -116,6 +117,20 @@ def test_repeated_failed_attempts_to_fence_a_producer_bump_its_epoch_only_once()
         assert client.send(K.END_TXN, 3, committed=True, **old) == "PRODUCER_FENCED"
         until(lambda: not client.send(K.INIT_PRODUCER_ID, 4, **new), "the new producer", deadline_s=DEADLINE_S)
         assert client.response.producer_epoch == 2
+
+
+def test_a_fence_bumps_the_described_epoch_before_its_record_is_replicated():
+    with client_of("3.9.1") as client:
+        new = {"transactional_id": "d", "transaction_timeout_ms": 1000}
+        client.send(K.INIT_PRODUCER_ID, 4, **new)
+        old = {"producer_id": client.response.producer_id, "producer_epoch": client.response.producer_epoch}
+        assert client.send(K.ADD_OFFSETS_TO_TXN, 3, transactional_id="d", group_id="d", **old) is None
+        client.side.freeze(WATCHED, 9)
+        assert client.send(K.INIT_PRODUCER_ID, 4, **new) == UNAVAILABLE
+        client.send(K.DESCRIBE_TRANSACTIONS, 0, transactional_ids=["d"])
+        (described,) = client.response.transaction_states
+        assert (described.transaction_state, described.producer_epoch) == ("Ongoing", old["producer_epoch"] + 1)
+        client.side.heal(WATCHED, 9)
 
 
 def test_an_internal_topic_is_not_compacted_while_an_absent_replica_may_diverge(monkeypatch):

@@ -106,7 +106,7 @@ class Transaction(msgspec.Struct, frozen=True):
     next_producer_id: int = -1
     version: int = 0
     is_fenced: bool = False
-    """Whether the epoch was bumped to fence the producer, but writing that failed. This flag is not persisted."""
+    """Whether the epoch was bumped to fence the producer, but that is not written yet. This flag is not persisted."""
 
     @property
     def is_prepared(self) -> bool:
@@ -229,11 +229,11 @@ class Transaction(msgspec.Struct, frozen=True):
         epoch = self.epoch if self.is_fenced else min(self.epoch + 1, EPOCH_MAX)
         return replace(prepared, epoch=epoch, last_epoch=-1) if version < VERSION_2 else prepared
 
-    def after_rejection_of(self, following: Transaction) -> Transaction:
-        """Return the state to keep after the next state, `following`, could not be written to the log.
+    def while_writing(self, following: Transaction) -> Transaction:
+        """Return the state that holds while the next state, `following`, is written, and after that write has failed.
 
         This is normally the current state. As in Kafka before transaction version 2, an epoch bump that fences the
-        producer is kept despite the failure.
+        producer takes effect at once.
         """
         is_fence = following.state is State.PrepareAbort and following.version < VERSION_2
         return (

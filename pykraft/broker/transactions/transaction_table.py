@@ -94,24 +94,21 @@ class TransactionTable:
 
     def begin_write(self, transactional_id: str, transaction: Transaction, feature_level: int) -> KeyAndValue:
         """Mark an id's next state as pending, and return its record. Other events are rejected until `end_write`."""
-        self.find(transactional_id)
+        known = self.find(transactional_id)
         record = encode_record(transactional_id, transaction, feature_level)
         self._pending[transactional_id] = transaction
+        if known is not None:
+            self.by_id[transactional_id] = known.while_writing(transaction)
         return record
 
     def end_write(self, transactional_id: str, *, is_replicated: bool) -> None:
-        """Finish a pending write: adopt the new state if it was replicated, and otherwise keep the old one.
-
-        An epoch bump that fences the producer may be kept even then; see `Transaction.after_rejection_of`.
-        """
+        """Finish a pending write: adopt the new state if it was replicated, and otherwise keep the old one."""
         self.overdue.discard(transactional_id)
         transaction = self._pending.pop(transactional_id)
         if is_replicated and transaction.state is State.Dead:
             del self.by_id[transactional_id]
         elif is_replicated:
             self.by_id[transactional_id] = transaction
-        elif transactional_id in self.by_id:
-            self.by_id[transactional_id] = self.by_id[transactional_id].after_rejection_of(transaction)
 
     # -- markers -------------------------------------------------------------------------------------------------
 
