@@ -114,7 +114,7 @@ def test_the_restarts_that_the_status_advises_keep_all_messages_and_logins(clust
             shutil.rmtree(broker.folder / "data" / "__cluster_metadata-0")
         broker.start()
         cluster.wait_in_sync()
-    assert "accept its id" in finding["remedy"]
+    assert f"`--accept {UNCHECKED}`, or add that id to the plan's `accept`" in finding["remedy"]
     cluster.require_on_track("--accept", UNCHECKED)
     cluster.add_to_plan(f'accept = ["{UNCHECKED}"]')
     assert (cluster.run()[0], cluster.restarts) == (0, {1: 1, 2: 1})
