@@ -69,6 +69,7 @@ ABSENT = object()
 VALUES = (ABSENT, None, 2, -2, 2**31, 2**63, 1.5, "7", "4294967296", "\xa07", "User%3", [], f"{SCRAM}4_096")
 NAMES = ("7", "+7", "-1", "2147483648", "broker07", "<default>", "100%", "a%2Fb", "a%zz", "a b")
 PARENTS = ("/config/brokers", "/config/users", "/config/clients", "/config/ips", "/config/users/ann/clients")
+NOT_ABOUT_THE_COPY = (Code.BROKER_WITH_REPLICAS_MISSING, Code.UNREADABLE_CONFIG)
 
 
 def mutations(value):
@@ -96,9 +97,10 @@ def kafka(tmp_path_factory):
 
 
 def blockers_in(znodes):
+    """Return the blockers about the copy. A value on which only a starting broker fails does not stop the copy."""
     tree = {path: ZnodeDump(json.dumps(value).encode(), 0, False) for path, value in znodes.items()}
     found = blockers(check_zookeeper(Survey(tree=tree))[0])
-    return [finding for finding in found if finding.code != Code.BROKER_WITH_REPLICAS_MISSING]
+    return [finding for finding in found if finding.code not in NOT_ABOUT_THE_COPY]
 
 
 def is_unusable(record):
