@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from pykraft.chaos.faults import Fault, RestartApplication, Seconds, converted, fault_named
 from pykraft.common.documents import read_toml
 from pykraft.common.formats import check_format_version
+from pykraft.common.path_checks import exists
 from pykraft.common.user_files import UserFileError
 from pykraft.faults.errors import FaultError, unknown
 
@@ -118,7 +119,7 @@ def load_schedule(source: str | os.PathLike[str]) -> Schedule:
     name, path = os.fspath(source), Path(source)
     if source in shipped_names():
         path = SHIPPED / f"{source}.toml"
-    elif re.fullmatch(r"[\w-]+", name) and not path.exists():
+    elif re.fullmatch(r"[\w-]+", name) and not exists(path):
         raise unknown("schedule or file", name, shipped_names())
     try:
         document = read_toml(path, "a schedule")

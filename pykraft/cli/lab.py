@@ -25,6 +25,7 @@ from pykraft.cli.shared.common import (
     table,
 )
 from pykraft.cli.shared.termination import terminated_as_interrupted
+from pykraft.common.path_checks import exists
 from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
@@ -219,7 +220,7 @@ def _implementations(options: argparse.Namespace, version: str) -> tuple[str, ..
 def _new_directory(wanted: Path | None) -> Path:
     if wanted is None:
         return Path(tempfile.mkdtemp(prefix="pykraft-lab-"))
-    if wanted.exists() and any(wanted.iterdir()):
+    if exists(wanted) and any(wanted.iterdir()):
         raise UsageError(f"{wanted} is not empty: give --data a new or empty directory")
     wanted.mkdir(parents=True, exist_ok=True)
     return wanted.absolute()

@@ -10,6 +10,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.path_checks import is_file
+
 _NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
@@ -36,7 +38,7 @@ def write_whole(path: Path, data: bytes, mode: str = "wb", opener: Callable[[str
             file.write(data)
     except BaseException:
         with suppress(OSError):
-            if path.is_file():  # Not a device or a pipe.
+            if is_file(path):  # Not a device or a pipe.
                 path.resolve().unlink()
         raise
 

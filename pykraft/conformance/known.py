@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from pykraft.common.formats import check_format_version
+from pykraft.common.path_checks import exists
 from pykraft.common.user_files import UserFileError, read_text
 from pykraft.common.wording import listed
 from pykraft.conformance.report import START, Result, Target, Verdict, outcome
@@ -57,12 +58,12 @@ class KnownFailures:
     def of_kafka(cls, target: Target) -> Self:
         """Return Apache Kafka's known failures for a target that looks like Kafka, and none for other targets."""
         path = KNOWN / f"{target.kind}.txt"
-        return cls(_listed(path, read_text(path)) if target.name == "kafka" and path.exists() else {})
+        return cls(_listed(path, read_text(path)) if target.name == "kafka" and exists(path) else {})
 
     @classmethod
     def of_file(cls, path: Path, *, rewrite: bool = False, warn: bool = True) -> Self:
         """Read a file, which need not exist for a `rewrite`. Raises UserFileError, FormatVersionError."""
-        content = "" if rewrite and not path.exists() else read_text(path)
+        content = "" if rewrite and not exists(path) else read_text(path)
         ran = {id_ for line in content.splitlines() if line.startswith(RAN) for id_ in line.removeprefix(RAN).split()}
         return cls(_listed(path, content, warn=warn), reports_passes=not rewrite, accepts_new_failures=rewrite, ran=ran)
 

@@ -14,6 +14,7 @@ import msgspec
 import trio
 
 from pykraft.common import real_time
+from pykraft.common.path_checks import exists
 from pykraft.common.written_files import write_whole
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Group, Option
@@ -53,9 +54,9 @@ class Output:
         """Fail before the run, not after it, if a file cannot be written. Raises OSError."""
         rewritten = self.known_failures if self.rewrite_known else None
         for path in filter(None, (self.junit_xml, self.report, rewritten)):
-            if not path.parent.exists():
+            if not exists(path.parent):
                 raise FileNotFoundError(f"{path} cannot be written: create the directory {path.parent} first")
-            is_new = not path.exists()
+            is_new = not exists(path)
             _write_private(path, b"", "ab")
             if is_new:  # If the run cannot begin, a CI system would read an empty file as a broken report.
                 path.resolve().unlink(missing_ok=True)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Self, TypeVar
 
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import exists
 from pykraft.lab import jars, releases, tools
 from pykraft.lab.configs import ZK_AUTHORIZER, Config, NodeConfigs, properties_text
 from pykraft.lab.jvm import jvm_command
@@ -284,7 +285,7 @@ class Lab:
     def _format_once(
         self, node: Node, config: Config, cluster_id: str, version: str | None, release: str | None
     ) -> None:
-        if not (node.folder / "data/meta.properties").exists():
+        if not exists(node.folder / "data/meta.properties"):
             # Without voters, a controller joins the quorum of its bootstrap servers.
             joins = config["process.roles"] == "controller" and config.get("controller.quorum.voters") is None
             _format(node, cluster_id, version or self.version, release, joins=joins)

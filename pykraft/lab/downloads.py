@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.path_checks import is_file
 from pykraft.common.user_files import user_path
 from pykraft.lab.errors import LabError
 
@@ -51,7 +52,7 @@ def downloads() -> dict[str, Path]:
 
 
 def _version(home: Path) -> str:
-    if home.is_file():
+    if is_file(home):
         raise LabError(f"{VARIABLE} names the file {home}: unpack it with `tar xf`, and name the directory")
     versions = set(filter(None, map(version_of_build, _builds(home / "libs"))))
     if len(versions) > 1:

@@ -20,6 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from pykraft.common import real_time
+from pykraft.common.path_checks import exists
 from pykraft.common.user_files import user_path
 from pykraft.lab import downloads, programs
 from pykraft.lab.errors import LabError
@@ -69,7 +70,7 @@ def cache_folder() -> Path:
     if named:
         return user_path(named)
     checkout = Path(__file__).resolve().parents[2]
-    if (checkout / "pyproject.toml").exists():
+    if exists(checkout / "pyproject.toml"):
         return checkout / ".jars"
     return Path.home() / ".cache/pykraft/jars"
 
@@ -86,7 +87,7 @@ def require_programs(versions: Collection[str], *, compiled: Collection[str] = (
     """
     needs_jdk_version = compiled or any(map(has_no_zookeeper, versions))
     needed = {"java": programs.JDK_VERSION if needs_jdk_version else KAFKA_3_JAVA_VERSION}
-    if not all(classes_directory(version).exists() for version in compiled):
+    if not all(exists(classes_directory(version)) for version in compiled):
         needed["javac"] = programs.JDK_VERSION
     if not all(map(is_present, versions)):
         needed["mvn"] = 0
@@ -100,7 +101,7 @@ def is_present(version: str = DEFAULT_VERSION) -> bool:
 
 def _is_complete(home: Path) -> bool:
     """Return whether a download is marked as complete and is intact."""
-    return (home / "complete").exists() and _download_problem(home / "libs") is None
+    return exists(home / "complete") and _download_problem(home / "libs") is None
 
 
 def _download_problem(libs: Path) -> str | None:
@@ -249,9 +250,9 @@ def compile_sources(version: str, folder: Path, libs: str) -> Path:
     Raises LabError if `javac` is missing, or if the sources do not compile.
     """
     classes = classes_directory(version, folder)
-    if not classes.exists():
+    if not exists(classes):
         with locked(classes.parent / "lock"):
-            if not classes.exists():
+            if not exists(classes):
                 # The classes are kept, and JAVA_HOME may name an older JDK next time.
                 compile_into(classes, folder, libs, "--release", str(programs.JDK_VERSION))
     return classes

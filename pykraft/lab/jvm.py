@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from pykraft.common.path_checks import exists
 from pykraft.lab import jars
 
 
@@ -76,5 +77,5 @@ def _class_archive(version: str, class_path: str) -> list[str]:
     if not jars.is_present(version) or not class_path.startswith(jars.class_path(version)):
         return []
     archive = jars.class_archive(version)
-    is_there = archive.exists() and archive.stat().st_size
+    is_there = exists(archive) and archive.stat().st_size
     return [f"-XX:SharedArchiveFile={archive}", "-Xlog:cds*=off"] if is_there else []

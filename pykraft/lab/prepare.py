@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.path_checks import exists
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.errors import LabError
@@ -45,11 +46,11 @@ def prepare(version: str = jars.DEFAULT_VERSION, progress: jars.Progress = lambd
     """
     jars.ensure(version, progress)
     archive = jars.class_archive(version)
-    if archive.exists():
+    if exists(archive):
         return
     try:
         with jars.locked(archive.parent / "lock"):
-            if not archive.exists():
+            if not exists(archive):
                 progress(f"Kafka {version}: starting it once to create a class archive, for faster starts")
                 _archive(version, archive)
     except (LabError, OSError) as error:
@@ -61,7 +62,7 @@ def _archive(version: str, archive: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="classes-", dir=archive.parent) as directory:
         created = Path(directory) / archive.name
         _record_classes(version, Path(directory), created)
-        if not created.exists():
+        if not exists(created):
             created.touch()
         created.rename(archive)  # Atomic: a partial archive crashes the JVM.
 

@@ -12,6 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.path_checks import is_file
 from pykraft.lab.errors import LabError
 
 JDK_VERSION: Final = 17
@@ -86,7 +87,7 @@ def _version_problem(path: str, lowest: int) -> str | None:
 def _java_version(program: Path, command: str) -> int | None:
     """Return the major version of `java` or `javac`, None if it prints none. Raises OSError, SubprocessError."""
     release = program.parent.parent / "release"  # Reading a JDK's own file saves the start of a JVM.
-    found = _VERSION.search(release.read_text(errors="replace")) if release.is_file() else None
+    found = _VERSION.search(release.read_text(errors="replace")) if is_file(release) else None
     if found is None:
         done = subprocess.run(
             [command, "-version"], stdin=subprocess.DEVNULL, capture_output=True, timeout=VERSION_TIMEOUT_S, check=True

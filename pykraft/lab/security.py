@@ -7,6 +7,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.path_checks import exists
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.errors import require_extra
 from pykraft.lab import programs
@@ -136,7 +137,7 @@ class Security:
     def _certificate(self) -> tuple[Path, Path]:
         """The paths of the keystore that all nodes share and of its self-signed certificate, created on first use."""
         store, certificate = self._directory / "nodes.p12", self._directory / "nodes.pem"
-        if not certificate.exists():
+        if not exists(certificate):
             own = ("-alias", "node", "-keystore", str(store), "-storepass", PASSWORD)
             names = "san=dns:localhost,ip:127.0.0.1"
             _run("-genkeypair", *own, "-storetype", "PKCS12", "-keyalg", "EC", "-dname", "CN=node", "-ext", names)

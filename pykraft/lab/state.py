@@ -13,6 +13,7 @@ import msgspec
 from pykraft.common.address import HostPort
 from pykraft.common.documents import read_json
 from pykraft.common.formats import check_format_version
+from pykraft.common.path_checks import exists
 from pykraft.common.polling import poll
 from pykraft.common.user_files import TEXT_BYTES_MAX, UserFileError
 from pykraft.common.wording import listed
@@ -109,7 +110,7 @@ def _write(path: Path, state: _State) -> None:
 
 
 def _read(path: Path) -> _State:
-    if not path.exists():
+    if not exists(path):
         raise LabError(f"no lab is running in {path.parent}: {path} does not exist")
 
     def decode(data: bytes) -> _State:

@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.common.path_checks import exists
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.core.controller.secrets import HIDDEN
@@ -101,7 +102,7 @@ def _check(files: ClusterFiles, plan: Plan, directory: Path, survey: Survey) -> 
 def _files(plan: Plan, directory: Path) -> tuple[Mapping[int, NodeProperties], list[str]]:
     """Return the nodes' settings from local files, and the paths of missing files. If any is missing, none is read."""
     nodes = [ManagedNode(plan, directory, kind, node_id, None) for kind in Kind for node_id in plan.of(kind).hosts]
-    missing = [plan.of(node.kind).path(node.node_id) for node in nodes if not node.file.path.exists()]
+    missing = [plan.of(node.kind).path(node.node_id) for node in nodes if not exists(node.file.path)]
     return {} if missing else {node.node_id: node.settings() for node in nodes}, missing
 
 

@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.common.path_checks import exists
 from pykraft.core.controller.activation import activation_records
 from pykraft.core.controller.releases import Release
 from pykraft.core.controller.result import ControllerResult, OperationContext
@@ -41,7 +42,7 @@ def activate(ctx: OperationContext, directory: Path) -> ControllerResult[None]:
     if ctx.image.features:
         return activation_records(ctx)
     for path in (directory / METADATA_DIRECTORY / checkpoint_name(FORMATTED), directory / BOOTSTRAP_NAME):
-        bootstrap = [decode_record(value) for value in read_checkpoint(path)] if path.exists() else []
+        bootstrap = [decode_record(value) for value in read_checkpoint(path)] if exists(path) else []
         if bootstrap:
             break
     else:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import exists
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import VOTERS
 from pykraft.config.listeners import parse_names, parse_voters
@@ -168,7 +169,7 @@ def check_earlier_directory(written: Mapping[str, str], directory: Path) -> None
         if meta is not None and meta.node_id != int(written.get("node.id", 1)):
             return
     found = f"{str(earlier)!r} holds a cluster, where earlier releases of pykraft kept the data of this configuration"
-    if not (directory / FILE_NAME).exists():
+    if not exists(directory / FILE_NAME):
         raise ConfigError(
             f"{found}; as in Kafka, the configuration now means {str(directory)!r}. Move the data there, or choose one"
             " of the two with --data"

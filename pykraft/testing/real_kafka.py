@@ -13,6 +13,7 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
 from weakref import WeakSet
 
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.common.path_checks import exists
 from pykraft.config.setting_text import setting_texts
 from pykraft.core.controller.releases import Release
 from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
@@ -244,7 +245,7 @@ def _needs_default_listeners(extra: dict[str, object]) -> bool:
 def _format(data: Path, cluster_id: str, node_id: int) -> None:
     """Format a log directory; `kafka-storage format` would take a second or two."""
     data.mkdir(parents=True, exist_ok=True)
-    if not (data / "meta.properties").exists():
+    if not exists(data / "meta.properties"):
         write_meta_properties(data, MetaProperties(cluster_id, node_id))
 
 

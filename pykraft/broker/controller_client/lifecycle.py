@@ -14,6 +14,7 @@ from pykraft.broker.controller_client.channel import BACKOFF_S_MAX, BACKOFF_S_MI
 from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET, BrokerIdentity
 from pykraft.broker.state import BrokerState, SimulatedBrokerError
 from pykraft.common import real_time
+from pykraft.common.path_checks import is_dir
 from pykraft.core.controller.releases import Release
 from pykraft.core.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import ErrorCode, error_name
@@ -166,7 +167,7 @@ class BrokerLifecycle:
 
     async def _heartbeat(self, connection: Connection) -> BrokerHeartbeatResponseData:
         broker = self._broker
-        gone = {each for each, path in self.more_directories.items() if path and not path.is_dir()}
+        gone = {each for each, path in self.more_directories.items() if path and not is_dir(path)}
         request = self._identity.heartbeat_request(
             broker_epoch=broker.epoch,
             current_metadata_offset=broker.metadata_log.committed_offset if broker.fetches else CAUGHT_UP_OFFSET,

@@ -12,6 +12,7 @@ from pykraft.cli.cluster import cluster_options, prepare
 from pykraft.cli.controller import key_value
 from pykraft.cli.shared.argument_types import seconds
 from pykraft.cli.shared.common import UsageError, json_option, list_ungrouped_last
+from pykraft.common.path_checks import is_dir
 
 SHIPPED = Path(__file__).parents[2] / "chaos" / "schedules"
 RUNS_MAX = 1000
@@ -147,7 +148,7 @@ def run(options: argparse.Namespace) -> int:
     if not options.security and any(name in word for word in options.command for name in _NEED_SECURITY):
         raise UsageError(f"{' and '.join(_NEED_SECURITY)} are the settings of --security: add that option")
     for path in filter(None, (options.junit, options.html)):
-        if path.is_dir() or not path.parent.is_dir():
+        if is_dir(path) or not is_dir(path.parent):
             raise UsageError(f"{path} cannot be written: give a file in a directory that exists")
     prepare(options)
     if "PYKRAFT_LOG" not in os.environ:  # A killed broker that returns within its session is refused at first.

@@ -17,6 +17,7 @@ from pykraft.cli.container.variables import (
     as_line,
     file_content,
 )
+from pykraft.common.path_checks import is_file
 
 MOUNTED_FILE: Final = "mnt/shared/config/server.properties"
 SECRETS: Final = "etc/kafka/secrets"
@@ -55,7 +56,7 @@ def read(variables: Variables, file: dict[str, str], root: Path) -> ImageSetting
     for name, key in _CREDENTIALS.items():
         # Services share variables, and a controller without TLS need not have the files.
         path = Path(f"{root / SECRETS}/{variables.values.get(name, '')}")
-        if key not in properties and path.is_file():
+        if key not in properties and is_file(path):
             variables.take(name)
             properties |= as_line(key, file_content(path), name)
     default_id = DEFAULT_CLUSTER_ID if "process.roles" in properties else None

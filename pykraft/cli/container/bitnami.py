@@ -11,6 +11,7 @@ from typing import Final
 
 from pykraft.cli.container.variables import CLUSTER_ID, PREFIX, ImageSettings, Variables, as_line, file_content
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import exists, is_file
 from pykraft.common.user_files import read_text
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, PROTOCOL_MAP, VOTERS, KafkaConfig, listener_prefix
@@ -89,8 +90,8 @@ def read(variables: Variables, file: dict[str, str], root: Path, mounted: Path, 
         for name, key in _ALIASES.items():
             if name in variables.values:
                 properties |= variables.setting(name, key)
-        properties = _security(variables, properties, files, has_jaas_file=jaas_file.is_file()) | properties
-    if jaas_file.is_file():
+        properties = _security(variables, properties, files, has_jaas_file=is_file(jaas_file)) | properties
+    if is_file(jaas_file):
         properties[LOGIN_FILE] = str(jaas_file)
     initial_controllers = variables.take("KAFKA_INITIAL_CONTROLLERS")
     if initial_controllers and VOTERS in properties:  # The image for 4.0 demands both, and the voters are in the log.
@@ -114,7 +115,7 @@ class _Files:
 
     def find(self, name: str) -> Path:
         installed = self._installed / name
-        return installed if installed.exists() and not (self._mounted / name).exists() else self._mounted / name
+        return installed if exists(installed) and not exists(self._mounted / name) else self._mounted / name
 
     def relocated(self, value: str) -> str:
         name = value.removeprefix(f"/{INSTALLED}/")

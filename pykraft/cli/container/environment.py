@@ -9,6 +9,7 @@ from typing import Final
 
 from pykraft.cli.container import apache, bitnami
 from pykraft.cli.container.variables import CLUSTER_ID, ImageSettings, Variables, is_setting
+from pykraft.common.path_checks import exists
 from pykraft.common.user_files import user_path
 from pykraft.common.wording import some
 from pykraft.config.properties import Properties
@@ -36,7 +37,7 @@ def read_environment(environment: Mapping[str, str], file: Mapping[str, str] | N
     """
     variables, root = Variables(environment), container_root(environment)
     looks_for_file = root is not None and file is None
-    has_bitnami_file = looks_for_file and root is not None and (root / bitnami.MOUNTED / "server.properties").exists()
+    has_bitnami_file = looks_for_file and root is not None and exists(root / bitnami.MOUNTED / "server.properties")
     root = root or Path("/")
     if _is_for_bitnami(variables.values, has_file=has_bitnami_file):
         mounted = bitnami.prepare(variables, root)
@@ -89,7 +90,7 @@ def _is_for_bitnami(names: Collection[str], *, has_file: bool) -> bool:
 
 
 def _mounted(path: Path) -> Properties | None:
-    if not path.exists():
+    if not exists(path):
         return None
     log.info("Reading the mounted configuration %s.", path)
     return Properties.read(path)

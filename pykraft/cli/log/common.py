@@ -12,6 +12,7 @@ from pathlib import Path
 
 from pykraft.cli.log.points import points_in
 from pykraft.cli.shared.common import UsageError, command_config_option
+from pykraft.common.path_checks import exists
 from pykraft.common.written_files import naming
 from pykraft.toolkit.log.files.archives import private_directory
 from pykraft.toolkit.log.files.reader import StoredLog
@@ -71,7 +72,7 @@ def is_live(options: argparse.Namespace, given: Sequence[Path] | None = None) ->
         raise UsageError(f"name the path of a log or give --bootstrap-controller{hint}")
     if has_path and hasattr(options, "bootstrap_controller"):
         for path in [options.log] if given is None else given:
-            if re.fullmatch(r"[^/]+:\d+", str(path)) and not path.exists():
+            if re.fullmatch(r"[^/]+:\d+", str(path)) and not exists(path):
                 raise UsageError(f"{path} does not exist: for running controllers, give --bootstrap-controller {path}")
     if has_path and getattr(options, "command_config", None) is not None:
         raise UsageError("--command-config is for --bootstrap-controller: leave it out to read a path")

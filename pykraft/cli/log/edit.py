@@ -14,6 +14,7 @@ from typing import Final
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.shared.common import DONE, UsageError, json_option, say
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import exists, is_dir
 from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import some
@@ -109,7 +110,7 @@ def _write_pseudonyms(path: Path, names: Names, copy: Path) -> None:
     try:
         write_whole(path, "".join(f"{json.dumps(row)}\n" for row in rows).encode(), "xb", open_private)
     except BaseException:
-        if copy.is_dir():
+        if is_dir(copy):
             shutil.rmtree(copy)
         else:
             copy.unlink()
@@ -121,7 +122,7 @@ def _check_table(path: Path, options: argparse.Namespace) -> None:
         raise UsageError("--pseudonyms is for --anonymise: give that, too")
     if path.resolve().is_relative_to(options.target.resolve()):
         raise UsageError(f"--pseudonyms {path} would be part of the copy: give a file outside {options.target}")
-    if path.exists() or not path.parent.is_dir():
+    if exists(path) or not is_dir(path.parent):
         raise UsageError(f"--pseudonyms {path}: give a new file in a directory that exists")
 
 

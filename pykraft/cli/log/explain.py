@@ -6,6 +6,7 @@ import argparse
 
 from pykraft.cli.log.common import log_argument
 from pykraft.cli.shared.common import CHECK_FAILED, DONE, json_option
+from pykraft.common.path_checks import is_dir
 from pykraft.toolkit.log.dumps.explain import batch_bytes, explain
 from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.log.records.json_text import json_text
@@ -28,7 +29,7 @@ def add_explain(parser: argparse.ArgumentParser) -> None:
 def run_explain(options: argparse.Namespace) -> int:
     """Print the fields of the batch, as far as they can be decoded."""
     log = StoredLog.at(options.log)
-    files = list(log.segments) if log.root.is_dir() else [log.root]
+    files = list(log.segments) if is_dir(log.root) else [log.root]
     path, position, data = batch_bytes(files, options.offset)
     if not options.json:
         print(f"{path}, batch at byte {position}, {len(data)} bytes")

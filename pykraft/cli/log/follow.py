@@ -14,6 +14,7 @@ from pykraft.cli.log.points import points_in
 from pykraft.cli.shared.common import DONE, UsageError, json_option, say
 from pykraft.cli.shared.pipes import only_prints, while_read
 from pykraft.common import real_time
+from pykraft.common.path_checks import is_dir
 from pykraft.common.spelling import nearest
 from pykraft.toolkit.log.files.reader import BatchLocation, StoredLog
 from pykraft.toolkit.log.timeline.follow import Wait, follow
@@ -78,7 +79,7 @@ def _quorum(options: argparse.Namespace, stack: ExitStack) -> tuple[StoredLog, W
 
 def _directory(options: argparse.Namespace) -> tuple[StoredLog, Wait]:
     log = opened(options)
-    if not options.log.is_dir():
+    if not is_dir(options.log):
         raise UsageError(f"{options.log} is not a directory: name that of a running node, or use `pykraft log history`")
     return log, lambda place: real_time.sleep(LOOK_INTERVAL_S)
 

@@ -14,6 +14,7 @@ from pykraft.cli.shared.colour import Painter
 from pykraft.cli.shared.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.shared.pipes import only_prints
 from pykraft.common.documents import read_json
+from pykraft.common.path_checks import exists
 from pykraft.common.progress import Bar
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.toolkit.log.files.reader import StoredLog
@@ -107,7 +108,7 @@ def run_diff(options: argparse.Namespace) -> int:
 def _image(options: argparse.Namespace, text: str) -> tuple[dict[str, Any], StoredLog | None]:
     """Return the image that an argument names, and its log unless it is a saved image."""
     path, _, point = text.rpartition("@")
-    if not path or Path(text).exists():
+    if not path or exists(Path(text)):
         path, point = text, ""
     if path.lower().endswith((".json", ".json.gz")):
         return read_json(Path(path), "an image from `pykraft log image`", _decode_image), None

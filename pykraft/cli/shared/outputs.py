@@ -13,6 +13,7 @@ from typing import Final
 
 from pykraft.cli.shared.common import Parser, UsageError
 from pykraft.cli.shared.file_kinds import HEAD_BYTES, LOG, PROPERTIES, expected_by, kind_of
+from pykraft.common.path_checks import exists, is_dir, is_file
 
 REPLACING: Final = frozenset({"--export", "--html", "--junit-xml", "--parquet", "--report", "--svg"})
 """The options that replace an earlier file. Each other output must be new, or is a journal that is appended to."""
@@ -33,9 +34,9 @@ def require_separate_outputs(parser: Parser) -> None:
 
 def _replaced(flag: str, path: Path) -> list[Path]:
     with suppress(OSError):  # The command itself reports a path that it cannot use.
-        if path.is_dir():
+        if is_dir(path):
             return [each for each in path.iterdir() if each.suffix in _IN_A_DIRECTORY.get(flag, ())]
-        if path.is_file() or not path.exists():
+        if is_file(path) or not exists(path):
             return [path]
     return []
 
@@ -71,7 +72,7 @@ def _named_by(action: argparse.Action, text: str, *, is_properties: bool) -> Ite
 
 def _head(path: Path) -> bytes:
     with suppress(OSError):
-        if path.is_file():  # A pipe can be read only once.
+        if is_file(path):  # A pipe can be read only once.
             with path.open("rb") as file:
                 return file.read(HEAD_BYTES)
     return b""

@@ -13,6 +13,7 @@ from typing import Self
 
 import msgspec
 
+from pykraft.common.path_checks import is_dir
 from pykraft.core.log.batch import (
     BATCH_BYTES_MAX,
     Batch,
@@ -129,7 +130,7 @@ class MetadataLog:
         except OSError as error:
             raise UnusableDirectoryError(data_directory, str(error)) from error
         try:
-            if not directory.is_dir():
+            if not is_dir(directory):
                 directory.mkdir()
                 sync_directory(data_directory)
             check_topic(directory)

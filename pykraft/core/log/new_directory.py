@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from pykraft.common.path_checks import exists, is_dir
 from pykraft.core.log.errors import LogError
 from pykraft.core.log.files import sync_directory, sync_file
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
@@ -15,7 +16,7 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 def require_new(target: Path) -> None:
     """Raise LogError unless `target` is missing or an empty directory, such as a new disk. Raises OSError."""
-    if os.path.lexists(target) and (not target.is_dir() or {*os.listdir(target)} - {"lost+found"}):
+    if os.path.lexists(target) and (not is_dir(target) or {*os.listdir(target)} - {"lost+found"}):
         raise LogError(f"{target} exists and is not an empty directory: name a new one")
 
 
@@ -26,7 +27,7 @@ def new_log_directory(target: Path) -> Iterator[Path]:
     On an error, the staging directory is removed, and so is `target` if it is new. Raises LogError, OSError.
     """
     require_new(target)
-    is_new, part = not target.exists(), target / f"{METADATA_DIRECTORY}.part"
+    is_new, part = not exists(target), target / f"{METADATA_DIRECTORY}.part"
     target.mkdir(mode=0o700, parents=True, exist_ok=True)
     part.mkdir(mode=0o700)
     try:

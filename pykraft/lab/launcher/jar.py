@@ -9,6 +9,7 @@ import zipfile
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.path_checks import exists, is_dir, is_file
 from pykraft.lab import downloads, jars, programs
 from pykraft.lab.errors import LabError
 
@@ -22,9 +23,9 @@ def write_launcher(path: Path, progress: jars.Progress) -> None:
     The sources are compiled against the user's Kafka download, or else the lab's default release. The jar runs with any
     release. Raises OSError or LabError, for example if `path` exists and is not a launcher jar.
     """
-    if path.exists() and not _is_launcher(path):
+    if exists(path) and not _is_launcher(path):
         raise LabError(f"{path} exists and is not a launcher: give the name of a new file, such as pykraft.jar")
-    if not path.parent.is_dir():
+    if not is_dir(path.parent):
         raise LabError(f"the directory {path.parent} does not exist: create it first")
     programs.require({"javac": programs.JDK_VERSION})
     libs = jars.ensure(next(iter(downloads.downloads()), jars.DEFAULT_VERSION), progress)
@@ -40,7 +41,7 @@ def write_launcher(path: Path, progress: jars.Progress) -> None:
 
 
 def _is_launcher(path: Path) -> bool:
-    if not path.is_file() or not zipfile.is_zipfile(path):
+    if not is_file(path) or not zipfile.is_zipfile(path):
         return False
     with zipfile.ZipFile(path) as jar:
         return INTERPRETER_ENTRY in jar.namelist()

@@ -15,6 +15,7 @@ import msgspec
 import trio
 
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import exists
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
 from pykraft.core.controller.configs.controller_config import ControllerConfig
@@ -102,7 +103,7 @@ async def open_membership(
             origin = _origin_of_static_log(config, settings, storage.log)
         else:
             _check_empty_log(config, settings, storage, directory_id)
-            is_formatted = storage.log.latest_snapshot is not None or (directory / BOOTSTRAP_NAME).exists()
+            is_formatted = storage.log.latest_snapshot is not None or exists(directory / BOOTSTRAP_NAME)
             if origin is None or is_formatted:
                 origin = await _origin_of_empty_log(config, settings, is_formatted=is_formatted)
     except BaseException:

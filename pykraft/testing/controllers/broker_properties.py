@@ -8,6 +8,7 @@ from random import Random
 
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import exists
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
@@ -90,7 +91,7 @@ def broker_properties(
     has_ids = len(directories) == 1 or config.metadata_version.is_directory_assignment_supported
     for directory in map(Path, directories):
         directory.mkdir(parents=True, exist_ok=True)
-        if is_kraft and not (directory / "meta.properties").exists():
+        if is_kraft and not exists(directory / "meta.properties"):
             directory_id = random_uuid(Random()) if has_ids else None
             write_meta_properties(directory, MetaProperties(services.cluster_id, node_id, directory_id))
     return properties

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import exists
 from pykraft.common.ports import unused_port
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.log.meta_properties import read_meta_properties
@@ -200,7 +201,7 @@ def quorum_nodes(
     directories = {each: directory / str(each) for each in ports}
     if controllers == 1 and (stored := read_meta_properties(directory)) is not None and stored.node_id == node_id:
         directories[node_id] = directory
-    is_known = "zookeeper" in options or (directories[node_id] / "meta.properties").exists()
+    is_known = "zookeeper" in options or exists(directories[node_id] / "meta.properties")
     cluster_id = None if is_known else uuid_to_text(random_uuid(random.Random(seed)))
     shared: dict[str, Any] = {"controller_quorum_voters": voters, "cluster_id": cluster_id, **QUICK, **options}
     return [

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.common.path_checks import is_dir
 from pykraft.config.properties import LATIN_1, Properties
 from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab import releases
@@ -131,7 +132,7 @@ class RealNodes(LocalNodes):
 
     def erase_broker(self, node_id: int) -> None:
         for path in map(Path, self.config(node_id).log_directories):
-            if path.is_dir():
+            if is_dir(path):
                 shutil.rmtree(path)
             path.unlink(missing_ok=True)  # A test may have put a file there, to make the directory fail.
 

@@ -31,6 +31,7 @@ from pykraft.chaos.schedule import Schedule, load_schedule
 from pykraft.chaos.seeded import DURATION_S, aimed, seeded_schedule
 from pykraft.chaos.service import Service
 from pykraft.chaos.verdict import verdict
+from pykraft.common.path_checks import exists
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.core.image.model import TopicPartition
 from pykraft.faults.errors import FaultError
@@ -459,7 +460,7 @@ class ChaosDriver:
         try:
             directory = directory or Path(tempfile.mkdtemp(prefix="pykraft-chaos-"))
             paths = (directory / f"{stem}{f'.{number}' * (number > 1)}.toml" for number in count(1))
-            path = next(each for each in paths if not each.exists() or each.read_bytes() == text.encode())
+            path = next(each for each in paths if not exists(each) or each.read_bytes() == text.encode())
             path.write_bytes(text.encode())
         except OSError as error:
             notes.append(f"The schedule could not be saved: {error}.")

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from pykraft.common.address import AddressError, HostPort
 from pykraft.common.blocking import run_blocking
+from pykraft.common.path_checks import exists, is_file
 from pykraft.config.errors import ConfigError
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.testing.clusters.from_log.excerpt import RecordedState, completed
@@ -97,14 +98,14 @@ def opened(
 def controller_addresses(text: str) -> list[str]:
     """Parse `text` as `HOST:PORT,…`. Return an empty list if it has another form or is a file path."""
     try:
-        return [] if "/" in text or Path(text).exists() else [str(HostPort.parse(each)) for each in text.split(",")]
+        return [] if "/" in text or exists(Path(text)) else [str(HostPort.parse(each)) for each in text.split(",")]
     except AddressError:
         return []
 
 
 def _is_dump(path: Path) -> bool:
     """Return whether a file starts like a ZooKeeper dump, either raw (`{"/`) or typed (`{"path":"/`)."""
-    if not path.is_file():
+    if not is_file(path):
         return False
     with path.open("rb") as file:
         head = file.read(_HEAD_BYTES)

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from pykraft.common.path_checks import is_dir
 from pykraft.common.wording import counted
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.log.errors import LogError
@@ -149,7 +150,7 @@ def _may_lack_changes(log: StoredLog) -> bool:
 def log_directory(log: StoredLog) -> Path:
     """Return the directory that holds the files of a log. Its parent is the node's data directory."""
     root = log.root.absolute()  # `.` has a parent too.
-    return root if root.is_dir() else root.parent
+    return root if is_dir(root) else root.parent
 
 
 def _cluster_id(log: StoredLog) -> str | None:

@@ -12,6 +12,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft.common.path_checks import exists, is_dir
 from pykraft.core.image.errors import ReplayError
 from pykraft.core.image.fast_forward import FastForward
 from pykraft.core.image.metadata_image import MetadataImage
@@ -83,7 +84,7 @@ class Verifier:
             yield finding
         if is_sound:
             yield from self._check_node_startup()
-        if self._log.root.is_dir():
+        if is_dir(self._log.root):
             yield from self._check_names()
             yield from self._check_state_files()
 
@@ -250,7 +251,7 @@ class Verifier:
     def _check_state_files(self) -> Iterator[Finding]:
         """Check that leader-epoch-checkpoint and quorum-state agree with the batches."""
         path = self._log.root / EPOCHS_FILE_NAME
-        if path.exists() and self._log.segments and self._log.start_offset == 0:
+        if exists(path) and self._log.segments and self._log.start_offset == 0:
             stored = read_state_file(path)
             if stored != self._epochs.text():
                 rows = " ".join(f"{epoch}@{start}" for epoch, start in self._epochs.entries())
@@ -273,7 +274,7 @@ def first_new_finding(
 
     `new_offset` maps an offset in the original's segments to the offset in the copy. Raises NotALogError, OSError.
     """
-    if not copy.is_dir():  # The name of a single file does not say what it holds.
+    if not is_dir(copy):  # The name of a single file does not say what it holds.
         checkpoints = tuple(Checkpoint(end, copy) for end, _ in original.checkpoints[:1])
         edited = StoredLog(copy, () if checkpoints else (copy,), checkpoints)
     else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from pykraft.common.path_checks import is_dir
 from pykraft.common.wording import counted, inflected, listed
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.log.errors import LogStateError
@@ -47,7 +48,7 @@ class QuorumView(NamedTuple):
     @classmethod
     def beside(cls, log: StoredLog) -> QuorumView:
         """Read the quorum-state and meta.properties files that belong to a log. Raises LogError, OSError."""
-        if not log.root.is_dir():
+        if not is_dir(log.root):
             return cls()
         try:
             # The state first: on a running node, the log may then be ahead of it, but not behind.

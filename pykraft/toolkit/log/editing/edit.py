@@ -21,6 +21,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
+from pykraft.common.path_checks import exists, is_dir
 from pykraft.common.spelling import nearest
 from pykraft.common.user_files import read_bytes
 from pykraft.config.properties import Properties
@@ -328,7 +329,7 @@ def edit(
     target exists, the log cannot be renumbered or an edit matches nothing,
     CorruptLogError, ProtocolError, OSError.
     """
-    if target.exists():
+    if exists(target):
         raise NotALogError(f"{target} exists: name a new one")
     if edits.renumber and log.start_offset > 0:
         raise NotALogError(f"{log.root} begins at offset {log.start_offset}: only a log from 0 on can be renumbered")
@@ -344,14 +345,14 @@ def edit(
     try:
         if original is not None:
             editor = _write_text(original, part, edits, names)
-        elif log.root.is_dir():
+        elif is_dir(log.root):
             editor = _Copy(log, edits, part, names).write(progress)
         else:
             editor = _write_file(log, part, Editor(edits, names), progress)
         edits.require_used(log.root)
         part.rename(target)
     finally:
-        if part.is_dir():
+        if is_dir(part):
             shutil.rmtree(part)
         else:
             part.unlink(missing_ok=True)
@@ -370,7 +371,7 @@ def _messages(log: StoredLog, edits: Edits, progress: Progress | None) -> Iterat
                 if not drops(offset, type_name(type(message).__name__)):
                     yield message
     snapshots = [checkpoint.path for checkpoint in log.checkpoints]
-    if log.root.is_dir() and (bootstrap := log.root.parent / BOOTSTRAP_NAME).exists():
+    if is_dir(log.root) and exists(bootstrap := log.root.parent / BOOTSTRAP_NAME):
         snapshots.append(bootstrap)
     for path in snapshots:
         for batch in log.snapshot_batches(path):
@@ -509,13 +510,13 @@ class _Copy:
         """Copy meta.properties, partition.metadata, quorum-state and the bootstrap checkpoint, mapping node ids."""
         log, edits = self._log, self._edits
         source = log.root / PARTITION_METADATA_NAME
-        if source.exists():
+        if exists(source):
             (self._directory / PARTITION_METADATA_NAME).write_bytes(read_bytes(source))
         bootstrap = log.root.parent / BOOTSTRAP_NAME
-        if bootstrap.exists():
+        if exists(bootstrap):
             self._rewrite_file(bootstrap, self._target / BOOTSTRAP_NAME, replace(edits, drop=(), renumber=False))
         properties = log.root.parent / "meta.properties"
-        if properties.exists():
+        if exists(properties):
             meta = Properties.read(properties)
             for key in ("node.id", "broker.id"):
                 if (text := meta.get(key, "").strip()).isdecimal():

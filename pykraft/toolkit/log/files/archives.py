@@ -20,6 +20,7 @@ from importlib import import_module
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, Final, NamedTuple
 
+from pykraft.common.path_checks import exists, is_file
 from pykraft.common.user_files import MIB, size_text
 from pykraft.common.written_files import naming
 from pykraft.core.log.files import open_private
@@ -199,12 +200,12 @@ class _Unpacker:
                 raise _refusal(self._archive, f"{text!r} leads out of the archive")
             if content is None:
                 raise _refusal(self._archive, f"{text!r} is a link or a device, not a file")
-            if (self._target / name).exists():
+            if exists(self._target / name):
                 raise _refusal(self._archive, f"it has {text!r} twice")
             _check_size(self._archive, self._written_bytes + size_bytes)
             self._write(self._target / name, head, content)
         for name in links:  # A link in a directory without wanted files is ignored: its name matches only by chance.
-            if any(each.is_file() for each in (self._target / name.parent).glob("*")):
+            if any(is_file(each) for each in (self._target / name.parent).glob("*")):
                 raise _refusal(self._archive, f"{str(name)!r} is a link, so the files of that directory are missing")
         return self._target
 

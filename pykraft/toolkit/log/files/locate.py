@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
+from pykraft.common.path_checks import exists, is_dir, is_file
 from pykraft.core.log.batch import HEADER_SIZE, check_header, read_header
 from pykraft.core.log.checkpoint import BOOTSTRAP_NAME, DAMAGED_SUFFIX, last_contained_timestamp_ms
 from pykraft.core.log.epochs import OffsetAndEpoch
@@ -78,7 +79,7 @@ class LogFiles(NamedTuple):
 def log_files(path: Path) -> LogFiles:
     """Return the files of the one log at `path`. Raises NotALogError, OSError."""
     root = log_root(path)
-    if root.is_dir():
+    if is_dir(root):
         files = _of_directory(root)
         _refuse_topic(files.segments, shown_path(root))
         return files
@@ -114,7 +115,7 @@ def log_root(path: Path) -> Path:
     directory. Raises NotALogError, OSError.
     """
     found, path = _on_disk(path, Wanted(_is_wanted)), shown_path(path)
-    if found.is_dir():
+    if is_dir(found):
         return _search(found, path, is_unpacked=is_copy(found))
     head = _head(found)
     if head.startswith(_MACOS_MAGIC):
@@ -134,7 +135,7 @@ def with_replicas(path: Path) -> Path:
 
 def begins_as_survey(path: Path) -> bool:
     """Return whether a file starts like the output of `log survey`, even if it is truncated. Raises OSError."""
-    return path.is_file() and _is_survey(_head(path))
+    return is_file(path) and _is_survey(_head(path))
 
 
 def _is_survey(head: bytes) -> bool:
@@ -142,18 +143,18 @@ def _is_survey(head: bytes) -> bool:
 
 
 def _archive_of(path: Path) -> Path | None:
-    file = next((each for each in (path, *path.parents) if each.is_file()), None)
+    file = next((each for each in (path, *path.parents) if is_file(each)), None)
     return file if file and not SEGMENT_NAME.fullmatch(file.name) and is_archive(_head(file)) else None
 
 
 def _on_disk(path: Path, wanted: Wanted) -> Path:
     if (archive := _archive_of(path)) is None:
-        if not path.exists():
+        if not exists(path):
             raise NotALogError(f"{path} does not exist")
         return path
     inner = path.relative_to(archive)
     found = unpacked(archive, wanted) / inner
-    if ".." in inner.parts or not found.exists():
+    if ".." in inner.parts or not exists(found):
         raise NotALogError(f"{archive} has no metadata log in {inner}")
     return found
 
@@ -251,7 +252,7 @@ def _is_of_a_topic(directory: Path) -> bool:
     if found := TOPIC_ID_LINE.search(read_state_file(directory / PARTITION_METADATA) or ""):
         return found[1] != uuid_to_text(METADATA_TOPIC_ID)
     has_its_name = PARTITION_DIRECTORY.fullmatch(directory.name) or directory.name.endswith(("-delete", "-stray"))
-    return bool(has_its_name) and (directory.parent / META_PROPERTIES).exists()
+    return bool(has_its_name) and exists(directory.parent / META_PROPERTIES)
 
 
 def _search(top: Path, shown: Path, *, is_unpacked: bool) -> Path:
@@ -260,7 +261,7 @@ def _search(top: Path, shown: Path, *, is_unpacked: bool) -> Path:
     A subdirectory must be named __cluster_metadata-0, because ordinary partitions have segments too. An archive without
     such a directory falls back to a directory of segments that is not known to be a topic's, and then to its only file.
     """
-    if (top / METADATA_DIRECTORY).is_dir():
+    if is_dir(top / METADATA_DIRECTORY):
         return top / METADATA_DIRECTORY
     if any(_is_log_name(entry.name) for entry in top.iterdir()):
         return top
@@ -318,7 +319,7 @@ def _of_directory(directory: Path) -> LogFiles:
             continue
         elif CHECKPOINT_NAME.fullmatch(name) and (found := checkpoint_of(entry)):
             checkpoints[found.end] = found
-        elif not entry.is_file() or not os.access(entry, os.R_OK):
+        elif not is_file(entry) or not os.access(entry, os.R_OK):
             continue
         elif _SNAPSHOT_ID.search(name) and (found := checkpoint_of(entry)):
             checkpoints.setdefault(found.end, found)
@@ -335,7 +336,7 @@ def _of_directory(directory: Path) -> LogFiles:
         for path in unfit
     ]
     left_out += _of_unplaced(unplaced, files)
-    if segments and last_index > max(segments) and not (directory / f"{last_index:020}.log").exists():
+    if segments and last_index > max(segments) and not exists(directory / f"{last_index:020}.log"):
         left_out.append(f"the segment {last_index:020}.log is missing, although its index is there")
     for each in left_out:
         warn_once(f"{directory}: {each}")

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.common import real_time
+from pykraft.common.path_checks import exists, is_dir
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import some
 from pykraft.core.image.model import DIRECTORY_UNASSIGNED
@@ -96,7 +97,7 @@ class _Meter:
 
 def _partition_directories(data: Path) -> Iterator[tuple[Path, tuple[str, int]]]:
     for path in sorted(data.iterdir()):
-        if (name := PARTITION_DIRECTORY.fullmatch(path.name)) and path.name != METADATA_DIRECTORY and path.is_dir():
+        if (name := PARTITION_DIRECTORY.fullmatch(path.name)) and path.name != METADATA_DIRECTORY and is_dir(path):
             yield path, (name[1], int(name[2]))
 
 
@@ -122,7 +123,7 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
     shown = one_line(str(shown_path(data)))  # It goes into JSON, and into a line of the pasted commands.
     _warn_of_deleted(data, shown)
     directory_id = meta.directory_id or DIRECTORY_UNASSIGNED
-    is_clean = (data / ".kafka_cleanshutdown").exists()
+    is_clean = exists(data / ".kafka_cleanshutdown")
     recovery_points = _offsets(data / _RECOVERY_POINTS)
     log_start_offsets = _offsets(data / "log-start-offset-checkpoint")
     cleaner_offsets = _offsets(data / "cleaner-offset-checkpoint")
@@ -159,8 +160,8 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
         cluster_id=meta.cluster_id,
         node_id=node_id,
         directory_id=directory_id,
-        has_metadata_log=(data / METADATA_DIRECTORY).is_dir(),
-        checkpointed_partitions=len(recovery_points) if (data / _RECOVERY_POINTS).exists() else None,
+        has_metadata_log=is_dir(data / METADATA_DIRECTORY),
+        checkpointed_partitions=len(recovery_points) if exists(data / _RECOVERY_POINTS) else None,
         partition_directories=len(replicas),
         ends_checksum=ends_checksum(replicas),
         settings={},

@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from pykraft.common.path_checks import exists
 from pykraft.core.image.model import DIRECTORY_UNASSIGNED
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid
@@ -54,7 +55,7 @@ class Inputs(msgspec.Struct):
         held = {path: [*surveys_below(path)] for path, _ in named}
         named += [(unpack(file), str(shown_path(file))) for files in held.values() for file in files]
         for path, name in named:
-            directories = [path] if (path / SURVEY_NAME).exists() else [*data_directories(path)]
+            directories = [path] if exists(path / SURVEY_NAME) else [*data_directories(path)]
             for data in directories:
                 if survey := read_survey(data):
                     inputs.surveyed += survey.disks
@@ -79,7 +80,7 @@ class Inputs(msgspec.Struct):
         self.logs.append(log)
         self.names.append(name)
         data = log_directory(log).parent
-        if (data / "meta.properties").exists() and not (data / SURVEY_NAME).exists():
+        if exists(data / "meta.properties") and not exists(data / SURVEY_NAME):
             self.directories[data.resolve()] = name
 
 

@@ -18,6 +18,7 @@ from typing import BinaryIO, Final, NamedTuple
 from crc32c import crc32c
 from msgspec.structs import replace
 
+from pykraft.common.path_checks import exists
 from pykraft.core.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, MAGIC, read_header
 from pykraft.toolkit.log.recovery.survey import Run, Segment
 
@@ -168,7 +169,7 @@ class _Reader:
 
 def _last_indexed_timestamp_ms(time_index: Path) -> int:
     """Return a closed segment's largest timestamp from its time index; 0 if that is missing, empty or truncated."""
-    size = time_index.stat().st_size if time_index.exists() else 0
+    size = time_index.stat().st_size if exists(time_index) else 0
     if not size or size % _TIME_INDEX_ENTRY.size:
         return 0
     with time_index.open("rb", 0) as file:

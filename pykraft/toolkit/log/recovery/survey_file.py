@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from pykraft.common.documents import read_json
 from pykraft.common.formats import check_format_version
+from pykraft.common.path_checks import exists, is_dir, is_file
 from pykraft.core.log.files import open_private
 from pykraft.core.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.core.log.meta_properties import MetaProperties, read_meta_properties
@@ -108,7 +109,7 @@ def _metadata_files(directories: Sequence[Path]) -> dict[str, Path]:
     files: dict[str, Path] = {}
     for data in directories:
         log = data / METADATA_DIRECTORY
-        names = sorted(os.listdir(log)) if log.is_dir() else []
+        names = sorted(os.listdir(log)) if is_dir(log) else []
         wanted = [name for name in names if SEGMENT_NAME.fullmatch(name) or CHECKPOINT_NAME.fullmatch(name)]
         if not wanted:
             continue
@@ -143,11 +144,11 @@ def read_survey(directory: Path) -> Survey | None:
         check_format_version(msgspec.json.decode(data, type=_Versioned).format, FORMAT_VERSION, str(directory))
         return msgspec.json.decode(data, type=Survey)
 
-    if not (directory / SURVEY_NAME).exists():
+    if not exists(directory / SURVEY_NAME):
         return None
     survey = read_json(directory / SURVEY_NAME, "a survey", decode)
     for name, size_bytes in survey.files.items():
-        if not (directory / name).is_file() or (directory / name).stat().st_size != size_bytes:
+        if not is_file(directory / name) or (directory / name).stat().st_size != size_bytes:
             raise _incomplete(directory)
     return survey
 

@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.path_checks import is_dir, is_file
 from pykraft.core.log.batch import ControlRecordType
 from pykraft.core.log.checkpoint import BOOTSTRAP_NAME
 from pykraft.core.log.errors import CorruptLogError
@@ -28,13 +29,13 @@ _REGISTRATION: Final = bytes([RegisterBrokerRecord.API_KEY])
 def files_at(path: Path) -> list[Path]:
     """Return the segments and snapshots of the log at `path`, or the file itself. Raises NotALogError, OSError."""
     root = log_root(path)
-    if not root.is_dir():
+    if not is_dir(root):
         return [root]
     if files := files_as_read(root):
         return files
     log = StoredLog.at(root)
     bootstrap = [each / BOOTSTRAP_NAME for each in (root.parent, root) if each is root or root != path]
-    return [*filter(Path.is_file, bootstrap), *sorted([*log.segments, *(found.path for found in log.checkpoints)])]
+    return [*filter(is_file, bootstrap), *sorted([*log.segments, *(found.path for found in log.checkpoints)])]
 
 
 def is_log_file(path: Path) -> bool:
@@ -58,7 +59,7 @@ def offset_at(log: StoredLog, point: Point | None) -> int | None:
 
 def cluster_id(log: StoredLog) -> str | None:
     """Return the cluster id in the meta.properties beside the log's directory, if any. Raises LogError, OSError."""
-    found = read_meta_properties((log.root if log.root.is_dir() else log.root.parent).parent)
+    found = read_meta_properties((log.root if is_dir(log.root) else log.root.parent).parent)
     return None if found is None else found.cluster_id
 
 

@@ -13,6 +13,7 @@ import trio
 
 from pykraft.client.quorum import NodeRequestError, RejectedError
 from pykraft.common import real_time
+from pykraft.common.path_checks import exists
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.core.controller.releases import Release
 from pykraft.core.image.metadata_version import MetadataVersion
@@ -170,7 +171,7 @@ class PlannedCluster:
     async def fetch_files(self) -> None:
         """Create or update the copies of the nodes' files, if the plan has `fetch`. Raises CommandError, PlanError."""
         for node in self.nodes.values():
-            if node.can_fetch and not node.file.path.exists():
+            if node.can_fetch and not exists(node.file.path):
                 node.file.adopt(await node.fetch())
             else:
                 try:

@@ -14,6 +14,7 @@ from typing import Final
 import trio
 
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import is_file
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
@@ -40,7 +41,7 @@ def stored_certificates(files: Mapping[str, KafkaConfig]) -> dict[str, bytes]:
             if "controller" not in config.process_roles or connection.protocol is not SecurityProtocol.SSL:
                 continue
             location = _location(connection)
-            if location and not (Path(location).is_absolute() and Path(location).is_file()):
+            if location and not (Path(location).is_absolute() and is_file(Path(location))):
                 continue
             (key,) = own_keys(SecuritySettings(config, connection.listener))
             others = [_location(Connection.to_brokers(files[other])) for other in files if other != name]

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from pykraft.common.address import HostPort
+from pykraft.common.path_checks import exists
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
@@ -59,7 +60,7 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
 
     Raises ConfigError, OSError, PlanError, UserFileError.
     """
-    if path.exists():
+    if exists(path):
         raise PlanError(f"{path} exists: remove it, or give another name")
     if len(set(request.quorum.addresses.values())) < len(request.hosts):
         raise PlanError("two controllers have the same address: give each its own host or port")
@@ -82,7 +83,7 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
         client_files={
             key: name
             for key, name in CLIENT_FILES.items()
-            if (file := path.parent / name) in controllers or file.exists()
+            if (file := path.parent / name) in controllers or exists(file)
         },
         release=release,
         quorum=request.quorum,
@@ -101,7 +102,7 @@ def existing_copies(path: Path, broker_ids: Iterable[int]) -> dict[str, Properti
     Raises ConfigError, UserFileError.
     """
     copies = (path.parent / BROKER_FILE.format(id=node_id) for node_id in broker_ids)
-    return {str(copy): Properties.read(copy) for copy in copies if copy.exists()}
+    return {str(copy): Properties.read(copy) for copy in copies if exists(copy)}
 
 
 def _release(brokers: Mapping[str, KafkaConfig], request: PlanRequest) -> tuple[str, list[str]]:
@@ -142,9 +143,9 @@ def _script(path: Path) -> dict[Path, bytes]:
 
     Raises PlanError if the existing file has other content.
     """
-    if path.exists() and path.read_bytes() != SCRIPT.encode():
+    if exists(path) and path.read_bytes() != SCRIPT.encode():
         raise PlanError(f"{path} exists and has other content: remove it, or put the plan in another directory")
-    return {} if path.exists() else {path: SCRIPT.encode()}
+    return {} if exists(path) else {path: SCRIPT.encode()}
 
 
 def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:
@@ -153,9 +154,9 @@ def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:
     Raises PlanError if a target already exists with other content.
     """
     for copy, (name, content) in sources.items():
-        if copy.exists() and bytes(Properties.read(copy)) != content:
+        if exists(copy) and bytes(Properties.read(copy)) != content:
             raise PlanError(f"{copy} exists and differs from {name}: remove it, or put the plan in another directory")
-    return {copy: content for copy, (_, content) in sources.items() if not copy.exists()}
+    return {copy: content for copy, (_, content) in sources.items() if not exists(copy)}
 
 
 def _controllers(
@@ -169,7 +170,7 @@ def _controllers(
             "To have the controllers' files written, remove the plan and give the brokers' files with --properties.",
         ]
     clients = [directory / name for name in CLIENT_FILES.values()]
-    if existing := [path for path in (*paths.values(), *clients) if path.exists()]:
+    if existing := [path for path in (*paths.values(), *clients) if exists(path)]:
         return {}, [
             f"{existing[0]} exists, so no controller's file was written. `run` adds the settings that they lack."
         ]

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.path_checks import exists, is_file
 from pykraft.common.user_files import UserFileError
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import LATIN_1, Properties
@@ -37,9 +38,9 @@ class NodeFile:
 
         Raises PlanError if server.properties is missing.
         """
-        if not self.path.is_file():
+        if not is_file(self.path):
             raise PlanError(f"{self.path} is missing: copy the server.properties of the {self.kind} there")
-        before, due = (_read(path) if path.exists() else None for path in (self._before, self._due))
+        before, due = (_read(path) if exists(path) else None for path in (self._before, self._due))
         text = _read(self.path) if due is None else due
         # Until the backup exists, the file itself still has the text from before the migration.
         if before is None and due is not None:
