@@ -3,9 +3,11 @@
 import errno
 import socket
 from contextlib import ExitStack, closing
+from unittest.mock import Mock
 
 import pytest
 
+from pykraft.common import ports
 from pykraft.common.ports import FREE_PORT_ATTEMPTS_MAX, HeldPort, check_port, open_listeners, unused_port
 from tests.support.hosts_file import Machine, has_ipv6_loopback
 
@@ -48,8 +50,8 @@ def take_ipv6_ports(monkeypatch, stack, number):
 )
 async def test_each_usable_address_of_a_name_is_bound_once_at_the_same_port(monkeypatch, machine, expected):
     machine.imitate(monkeypatch.setattr)
-    hosts, ports = zip(*await bound_addresses("localhost"), strict=True)
-    assert (list(hosts), len(set(ports))) == (expected, 1)
+    hosts, numbers = zip(*await bound_addresses("localhost"), strict=True)
+    assert (list(hosts), len(set(numbers))) == (expected, 1)
 
 
 @needs_ipv6
@@ -90,11 +92,13 @@ async def test_port_0_takes_another_port_if_the_first_is_in_use_at_the_second_ad
 @needs_ipv6
 def test_the_search_for_a_free_port_ends_after_its_limit_of_attempts(monkeypatch):
     BOTH.imitate(monkeypatch.setattr)
+    # An attempt whose port is really in use at 127.0.0.1 never reaches ::1, so the test counts the chosen ports.
+    monkeypatch.setattr(ports, "next_port", next_port := Mock(wraps=ports.next_port))
     with ExitStack() as stack:
-        taken = take_ipv6_ports(monkeypatch, stack, FREE_PORT_ATTEMPTS_MAX + 1)
+        take_ipv6_ports(monkeypatch, stack, FREE_PORT_ATTEMPTS_MAX + 1)
         with pytest.raises(OSError, match=f"Errno {errno.EADDRINUSE}"):
             unused_port("localhost")
-    assert len(taken) == FREE_PORT_ATTEMPTS_MAX
+    assert next_port.call_count == FREE_PORT_ATTEMPTS_MAX
 
 
 @needs_ipv6
