@@ -6,7 +6,7 @@ explains them. Each is imported when it is first used, so that `import pykraft` 
 
 from typing import TYPE_CHECKING
 
-__version__ = "0.16.0"
+__version__ = "0.17.0"
 __all__ = [
     "Frame",
     "LogError",
