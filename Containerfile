@@ -3,11 +3,11 @@
 # interface, with the token in PYKRAFT_CONTROL_TOKEN.
 #   docker build --file Containerfile --tag pykraft .
 #   docker run --publish 9093:9093 --volume pykraft:/data --env KAFKA_ADVERTISED_LISTENERS=CONTROLLER://localhost:9093 pykraft
-FROM python:3.13-slim AS build
+FROM python:3.15-slim AS build
 COPY . /source
 RUN pip install --no-cache-dir --prefix=/installed --constraint /source/tools/installation/constraints.txt "/source[tls,metrics]"
 
-FROM python:3.13-slim
+FROM python:3.15-slim
 COPY --from=build /installed /usr/local
 # A new volume takes owner and mode from its mount point. Mode 1777 lets a service with `user:` write there too.
 RUN useradd --uid 10001 pykraft && install --directory --owner pykraft --mode 1777 \

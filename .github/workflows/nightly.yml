@@ -24,11 +24,16 @@ jobs:
           # The last one is the default. The newest dependencies are tested with the other.
           python-version: |
             3.x
-            3.11
+            3.15
       - uses: actions/setup-java@v4
         with:
+          # Kafka before 3.9.1 cannot log in with SASL on JDK 25.
           distribution: temurin
           java-version: "17"
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: docs/examples/go/go.mod
+          cache: false
       - uses: ./.github/actions/system-packages
       - uses: actions/cache@v4
         with:
@@ -56,7 +61,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: |
           sudo apt-get -q update
           sudo apt-get -qy --no-install-recommends install buildah debootstrap debian-archive-keyring iproute2

@@ -14,22 +14,18 @@ concurrency:
 
 jobs:
   without-java:
-    name: ${{ matrix.tier }}, Python ${{ matrix.python }}
+    name: ${{ matrix.tier }}
     runs-on: ubuntu-latest
     timeout-minutes: 40
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
-        tier: [fast]
-        include:
-          - {python: "3.11", tier: integration}
-          - {python: "3.15", tier: integration}
+        tier: [fast, integration]
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
           cache: pip
           cache-dependency-path: pyproject.toml
       - uses: ./.github/actions/system-packages
@@ -43,7 +39,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - run: tools/test fast
       - run: tools/test integration tests/client_libraries tests/testing
 
@@ -56,26 +52,28 @@ jobs:
       - run: docker build --file Containerfile .
 
   kafka:
-    name: with real Kafka, Python ${{ matrix.python }}, JDK ${{ matrix.java }}
+    name: with real Kafka, JDK ${{ matrix.java }}
     runs-on: ubuntu-latest
     timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - {python: "3.11", java: "17"}
-          - {python: "3.15", java: "25"}
+        java: ["17", "25"]
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
           cache: pip
           cache-dependency-path: pyproject.toml
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
           java-version: ${{ matrix.java }}
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: docs/examples/go/go.mod
+          cache: false
       - uses: actions/cache@v4
         with:
           path: .jars

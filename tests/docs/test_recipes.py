@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.lab import programs
 from tools.installation.installed import install, run
 
 pytestmark = [pytest.mark.oracle, pytest.mark.timeout(900)]
@@ -58,6 +59,7 @@ def test_the_go_example_passes_with_its_faults_and_fails_without_them(environmen
 
 
 @pytest.mark.skipif(shutil.which("mvn") is None, reason="Maven is not installed")
+@pytest.mark.skipif((programs.java_version() or 0) < 25, reason="the example needs Java 25")
 def test_the_java_example_passes_with_its_faults_and_fails_without_them(environment, tmp_path):
     project = shutil.copytree(EXAMPLES / "java", tmp_path / "java", ignore=shutil.ignore_patterns("target"))
     sources = project / "src/test/java/example"

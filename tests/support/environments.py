@@ -14,18 +14,22 @@ import subprocess
 import sys
 import tempfile
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from tests.support.workers import host, within_cgroups, workers
-from tools.installation.dependency_groups import group_requirements
 
 HOME: Final = Path(__file__).parents[2]
 KINDS: Final = ("lowest", "newest")
 LINTERS: Final = ("import-linter",)
 """Development tools that are not installed, because no test runs them."""
-INSTALLED_LAST: Final = ("rich==",)
-"""Requirements installed in a second step, because schemathesis demands a newer `rich` than the tests need."""
+
+
+def group_requirements(group: str) -> Iterator[str]:
+    """Yield the requirements of a dependency group, and of the groups that it includes."""
+    for entry in tomllib.loads((HOME / "pyproject.toml").read_text())["dependency-groups"][group]:
+        yield from [entry] if isinstance(entry, str) else group_requirements(entry["include-group"])
 
 
 def requirements(kind: str) -> list[str]:
@@ -63,14 +67,10 @@ def main() -> int:
     options, given = parser.parse_known_args()
     with tempfile.TemporaryDirectory(prefix=f"pykraft-{options.kind}-") as directory:
         python, wanted = f"{directory}/bin/python", requirements(options.kind)
-        install = [python, "-m", "pip", "install", "--quiet", "--no-compile", "--no-warn-conflicts"]
-        # An old pip otherwise installs a source release without the list of files that tools/installation reads.
-        install.append("--use-pep517")
-        last = [each for each in wanted if each.startswith(INSTALLED_LAST)]
+        install = [python, "-m", "pip", "install", "--quiet", "--no-compile"]
         for command in (
             [newest_python() if options.kind == "newest" else sys.executable, "-m", "venv", directory],
-            [*install, "--editable", ".", *(each for each in wanted if each not in last)],
-            *([*install, each] for each in last),
+            [*install, "--editable", ".", *wanted],
             # One example of the manual needs this plugin. As in tools/setup, the other tests must not load it.
             [*install, "--no-deps", "--target", f"{directory}/pytest-asyncio", "pytest-asyncio"],
             [python, "--version"],

@@ -355,7 +355,6 @@ def test_last(c):
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(pytest.version_tuple < (9,), reason="subtests came with pytest 9")
 def test_a_call_of_xfail_excuses_an_unfired_rule_but_a_failure_or_a_skipped_subtest_does_not(tmp_path):
     printed = run(
         tmp_path,

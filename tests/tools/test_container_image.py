@@ -1,6 +1,6 @@
 """Builds the Containerfile with buildah, which needs no container engine, and runs the image.
 
-Nothing is pulled: Debian 12 with its Python and a directory of wheels stands in for the base image.
+Nothing is pulled: Debian 13, a copy of the running Python and a directory of wheels stand in for the base image.
 """
 
 import json
@@ -46,20 +46,22 @@ def buildah(tmp_path, monkeypatch):
 def make_base_image(buildah, name):
     container = output_of(*buildah, "from", "scratch")
     root = Path(output_of(*buildah, "mount", container))
-    output_of("unshare", "--mount", "debootstrap", "--variant=minbase", "--include=python3-venv", "bookworm", root)
-    output_of("chroot", root, "/usr/bin/python3", "-m", "venv", "/usr/local")
+    # Debian's own Python is too old, but it brings the libraries that the copy needs.
+    output_of("unshare", "--mount", "debootstrap", "--variant=minbase", "--include=python3", "trixie", root)
+    python = Path(sys.executable).resolve()
+    shutil.copytree(python.parents[1], f"{root}{python.parents[1]}", symlinks=True)
+    output_of("chroot", root, python, "-m", "venv", "/usr/local")
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
     wanted = ["hatchling", *project["dependencies"], *extras["tls"], *extras["metrics"]]
     pip = [sys.executable, "-m", "pip", "wheel", "--constraint", ROOT / "tools/installation/constraints.txt"]
-    # pure-sasl has no wheel, and pip before 23.1 builds one only with the package `wheel` or with --use-pep517.
-    output_of(*pip, "--use-pep517", "--wheel-dir", root / "wheels", *wanted)
+    output_of(*pip, "--wheel-dir", root / "wheels", *wanted)
     (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
     output_of(*buildah, "config", "--env", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin", container)
     output_of(*buildah, "commit", "--rm", container, name)
 
 
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the wheels must be those of Debian 12's Python 3.11")
+@pytest.mark.skipif(sys.base_prefix in ("/usr", "/usr/local"), reason="Python must have a directory of its own")
 def test_the_image_is_healthy_and_keeps_its_data_in_a_volume(buildah, tmp_path):
     (base,) = set(re.findall(r"(?m)^FROM (\S+)", (ROOT / "Containerfile").read_text()))
     make_base_image(buildah, base)

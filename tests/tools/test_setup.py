@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.installation.dependency_groups import group_requirements
+from tests.support.environments import group_requirements
 
 TOOLS = Path(__file__).parents[2] / "tools"
 DPKG_QUERY = """
@@ -56,6 +56,12 @@ def test_the_demo_needs_no_maven_with_a_download_of_kafka(run, command, needs_ma
     result, calls = run(command, {"id": "echo 1000", **jdk}, PYKRAFT_KAFKA_HOME="kafka")
     has_gone_on = any(call.startswith("python3 ") for call in calls)
     assert ("Maven" in result.stderr, has_gone_on) == (needs_maven, not needs_maven), result.stderr
+
+
+def test_setup_refuses_a_named_python_that_is_too_old_and_takes_no_other(run):
+    result, calls = run("tools/setup fast", {"python3": "exit 0", "python3.11": "exit 1"}, PYTHON="python3.11")
+    assert (result.returncode, {call.split()[0] for call in calls}) == (2, {"python3.11"})
+    assert "no Python 3.15 or later found at python3.11" in result.stderr
 
 
 @pytest.mark.parametrize("manager", ["apt-get", "brew", "dnf"])

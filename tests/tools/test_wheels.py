@@ -31,17 +31,15 @@ def newest():
     return ["{name}=={version}".format(**each["metadata"]) for each in report["install"]]
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.14"])
 @pytest.mark.parametrize("platform", PLATFORMS)
-def test_every_dependency_has_a_wheel(newest, platform, python, tmp_path):
+def test_every_dependency_has_a_wheel(newest, platform, tmp_path):
     tags = [f"--platform={each}" for each in PLATFORMS[platform]]
     pip(
         "download",
         "--no-deps",
         "--only-binary=:all:",
-        f"--python-version={python}",
         f"--dest={tmp_path}",
         *tags,
-        *newest,
+        *newest
     )
     assert len(list(tmp_path.glob("*.whl"))) == len(newest)
