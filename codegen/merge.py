@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from codegen.schema import Field, Message, SchemaError, Struct
 from pykraft.protocol.versions import NONE, OPEN, Versions
 
 # name, type, tag (-1: stands in line), nullable, compact length, default, fields of its struct
-Shape: TypeAlias = tuple[tuple[str, str, int, bool, bool, object, "Shape"], ...]
+type Shape = tuple[tuple[str, str, int, bool, bool, object, "Shape"], ...]
 
 
 def shape(message: Message, version: int) -> Shape:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 from codegen.modules import BANNER
 from codegen.names import snake
@@ -21,9 +20,9 @@ def releases_module_text(releases: Mapping[str, Release]) -> str:
         "",
         "from __future__ import annotations",
         "",
-        "from typing import Final, TypeAlias",
+        "from typing import Final",
         "",
-        "Api: TypeAlias = tuple[int, int, tuple[str, ...], bool]",
+        "type Api = tuple[int, int, tuple[str, ...], bool]",
         "",
         "# release, oldest first: what is new or other than in the one before; None is what it has no longer.",
         "# By API key: lowest and highest version, listeners, whether the highest version is unstable.",
@@ -45,10 +44,7 @@ def _api_source(api: Api) -> str:
     return f"({api.versions.lowest}, {api.versions.highest}, ({listeners}), {api.latest_version_unstable})"
 
 
-K = TypeVar("K", int, str)
-
-
-def _differences(tables: Mapping[str, Mapping[K, str]]) -> Iterator[str]:
+def _differences[K: (int, str)](tables: Mapping[str, Mapping[K, str]]) -> Iterator[str]:
     """Yield the source lines of a dict that holds, for each release, the entries that differ from the previous one."""
     before: Mapping[K, str] = {}
     for name, table in tables.items():

@@ -306,7 +306,7 @@ def _default(raw: Mapping[str, object], kind: str, nullable: Versions, versions:
             return number
         if kind == "float64":
             return float(given or "0")
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise place.error(f"'default' of type {kind}: {given!r}") from None
     if given and kind != "string":
         raise place.error(f"'default' of type {kind}: {given!r}")

@@ -10,12 +10,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pykraft.errors import root_causes
-
-MessageT = TypeVar("MessageT")
-AnswerT = TypeVar("AnswerT")
 
 is_sequel: Final[ContextVar[bool]] = ContextVar("is_sequel", default=False)
 """True while this task sends a broker a follow-up to a LeaderAndIsr or UpdateMetadata request of type FULL.
@@ -91,7 +88,7 @@ class Gate:
         """
         return bool(self.interceptors)
 
-    def pass_on(
+    def pass_on[MessageT, AnswerT](
         self, message: MessageT, deliver: Callable[[MessageT], Awaitable[AnswerT]], *, is_incoming: bool = False
     ) -> Awaitable[AnswerT]:
         """Pass a message through the interceptors to `deliver`, and return an awaitable of the response.

@@ -14,7 +14,7 @@ import struct
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from math import inf
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import msgspec
 import trio
@@ -54,8 +54,6 @@ NODE_ID_MAX: Final = 2**31 - 1
 
 _BROKER_CLIENT_ID: Final = re.compile(r"(?:raft-client-)?([0-9]{1,10})")
 _LENGTH: Final = struct.Struct(">i")
-
-ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 class FrameError(PykraftError):
@@ -190,7 +188,7 @@ class Connection:
         self._gate = gate or Gate()
         self._correlation_id = 0
 
-    async def ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
+    async def ask[ResponseT: Message](self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
         """Send a request in `version` and return the response; there is no timeout.
 
         Raises FrameError, ProtocolError for a response that cannot be decoded, trio.BrokenResourceError when the
@@ -225,7 +223,7 @@ class Connection:
         return frame
 
 
-def _response(
+def _response[ResponseT: Message](
     frame: bytes, request: Message, version: int, correlation_id: int, response: type[ResponseT]
 ) -> ResponseT:
     if request.API_KEY == ApiKey.API_VERSIONS and int.from_bytes(frame[4:6]) == ErrorCode.UNSUPPORTED_VERSION:
@@ -269,7 +267,7 @@ class BlockingConnection:
     def close(self) -> None:
         self._socket.close()
 
-    def ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
+    def ask[ResponseT: Message](self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
         """Send a request and return the response. Raises FrameError, ProtocolError, OSError."""
         self.send(request, version)
         return _response(self.receive(), request, version, self._correlation_id, response)

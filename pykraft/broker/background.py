@@ -5,14 +5,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
 from pykraft.common.node_thread import NodeThread, keep_sockets_from_children
 from pykraft.server.running_clock import RunningClock, Stalls
-
-T = TypeVar("T")
 
 
 class BackgroundLoop:
@@ -61,7 +59,7 @@ class BackgroundLoop:
 
         self._thread.wait_for(lambda: trio.from_thread.run(start_all, trio_token=self._token))
 
-    def call(self, fn: Callable[..., T], *arguments: Any) -> T:
+    def call[T](self, fn: Callable[..., T], *arguments: Any) -> T:
         """Call a function in the loop's thread.
 
         Raises its exception, or trio.RunFinishedError if the loop has ended.

@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import KW_ONLY, dataclass, field
 from functools import partial
 from operator import attrgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -56,10 +56,8 @@ Both ends count, since the controller is usually in the same process.
 RESTART_TIMEOUT_S: Final = 30.0
 """The default timeout of a restart. It is long, since a killed broker registers only after its old session expires."""
 
-T = TypeVar("T")
 
-
-def _fields_in_state(cls: type[T]) -> type[T]:
+def _fields_in_state[T](cls: type[T]) -> type[T]:
     """Make each public field of a dataclass read and write the field of that name in the object's `_state`."""
 
     def store(broker: SimulatedBroker, value: object, name: str) -> None:
@@ -158,7 +156,7 @@ class SimulatedBroker(Explained):
         """The advertised listener as `host:port`."""
         return self._state.address
 
-    def read(self, fn: Callable[[MetadataImage], T]) -> T:
+    def read[T](self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the metadata image that this broker has replayed from the log, and return its result.
 
         The result does not change when the broker replays more records.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import types
 from collections.abc import Coroutine, Generator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -22,8 +22,6 @@ from pykraft.core.controller.mutation_quotas import quota_entities
 from pykraft.core.controller.quotas import CLIENT_ID, USER
 from pykraft.core.controller.result import Requester
 from pykraft.protocol.api import ApiKey
-
-T = TypeVar("T")
 
 PRODUCED: Final = "producer_byte_rate"
 FETCHED: Final = "consumer_byte_rate"
@@ -50,7 +48,7 @@ class ClientQuotas:
         """Whether any client has a quota."""
         return bool(self._services.image.client_quotas)
 
-    async def enforce(self, context: ClientContext, peer: str, request: Any, handling: Coroutine[Any, Any, T]) -> T:
+    async def enforce[T](self, context: ClientContext, peer: str, request: Any, handling: Coroutine[Any, Any, T]) -> T:
         """Wait out the connection's previous throttle time, run `handling`, and set its response's throttle time."""
         try:
             await trio.sleep_until(self._muted_until_s.pop(peer, -math.inf))
@@ -132,7 +130,7 @@ def _is_exempt(key: ApiKey, request: Any) -> bool:
 
 
 @types.coroutine
-def _timed(coroutine: Coroutine[Any, Any, T], used_s: list[float]) -> Generator[Any, Any, T]:
+def _timed[T](coroutine: Coroutine[Any, Any, T], used_s: list[float]) -> Generator[Any, Any, T]:
     """Await a coroutine, and add the CPU time that it uses to `used_s[0]`.
 
     Exceptions need not be forwarded to the coroutine, because trio never calls `throw` on a task.

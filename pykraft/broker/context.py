@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import trio
 
@@ -31,8 +31,6 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 
 if TYPE_CHECKING:
     from pykraft.security.login import SaslServerAuthenticator
-
-PartT = TypeVar("PartT")
 
 
 class BrokerServices:
@@ -79,7 +77,7 @@ class BrokerServices:
         value = broker_configs(self.image, self.config).merged().get(key, BROKER_CONFIGS[key].default)
         return None if value is None else value.strip()
 
-    def part(self, cls: type[PartT]) -> PartT:
+    def part[PartT](self, cls: type[PartT]) -> PartT:
         """Return the running broker's instance of a component class (see `registry.part`), created on first use."""
         if cls not in self._parts:
             self._parts[cls] = cast("Callable[[BrokerServices], PartT]", cls)(self)
@@ -144,7 +142,7 @@ class ClientContext:
         """The broker's current metadata."""
         return self.services.image
 
-    def part(self, cls: type[PartT]) -> PartT:
+    def part[PartT](self, cls: type[PartT]) -> PartT:
         """Return this broker's instance of a component class that is registered with `registry.part`."""
         return self.services.part(cls)
 

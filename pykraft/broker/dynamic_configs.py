@@ -91,7 +91,7 @@ def _invalid_together(before: Mapping[str, str], after: Mapping[str, str], relea
     def number(name: str, configs: Mapping[str, str] = after) -> int:
         try:
             return parse_integer(configs[name].strip(), 64)
-        except (KeyError, ValueError):  # A broker does not apply a wrong value that the controller has stored.
+        except KeyError, ValueError:  # A broker does not apply a wrong value that the controller has stored.
             return int(definitions[name].default or 0)
 
     def changes(*names: str) -> bool:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypeAlias, get_args
+from typing import Final, Literal, get_args
 
-BrokerMode: TypeAlias = Literal["kraft", "zk", "zookeeper"]
+BrokerMode = Literal["kraft", "zk", "zookeeper"]
 BROKER_MODES: Final[tuple[BrokerMode, ...]] = get_args(BrokerMode)
 
 

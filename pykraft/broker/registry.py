@@ -10,15 +10,12 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pykraft.broker.unsupported import REJECTED_APIS
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.server.services import Handle, PlaceError
-
-HandleT = TypeVar("HandleT", bound=Handle)
-ClassT = TypeVar("ClassT", bound=type)
 
 _SHARED_MODULES: Final = {
     "alter_configs": (ApiKey.INCREMENTAL_ALTER_CONFIGS,),
@@ -75,7 +72,7 @@ _settings: Final[set[str]] = set()
 """The Kafka settings that the handlers and components imported so far have declared to obey."""
 
 
-def handles(
+def handles[HandleT: Handle](
     *keys: ApiKey,
     place_error: PlaceError | None = None,
     needs: AclOperation | None = None,
@@ -98,7 +95,7 @@ def handles(
     return register
 
 
-def part(*, settings: Iterable[str] = ()) -> Callable[[ClassT], ClassT]:
+def part[ClassT: type](*, settings: Iterable[str] = ()) -> Callable[[ClassT], ClassT]:
     """Register a broker component: a class that each incarnation instantiates once, with its `BrokerServices`."""
 
     def register(cls: ClassT) -> ClassT:

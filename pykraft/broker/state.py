@@ -6,7 +6,7 @@ import threading
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from pykraft.broker.endpoints import ListenerAddress, ListenerSetup
 from pykraft.broker.metadata.followed_log import FollowedLog
@@ -25,10 +25,9 @@ from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartiti
 
 HOST: Final = "127.0.0.1"
 
-T = TypeVar("T")
-Partition: TypeAlias = LeaderAndIsrPartitionState | PartitionRegistration
+type Partition = LeaderAndIsrPartitionState | PartitionRegistration
 """A partition's state in either mode, with `leader`, `leader_epoch`, `isr`, `replicas` and `partition_epoch`."""
-Tap: TypeAlias = Callable[[int, float, ApiKey, bytes], None]
+type Tap = Callable[[int, float, ApiKey, bytes], None]
 """Called with the broker id, the monotonic time of arrival in seconds, the API, and either the frame of a controller's
 request or the record batches of a metadata Fetch response."""
 
@@ -139,7 +138,7 @@ class BrokerState:
             for each in self.listener_addresses()
         ]
 
-    def read(self, fn: Callable[[MetadataImage], T]) -> T:
+    def read[T](self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the metadata image that this broker has replayed from the log, and return its result.
 
         The result does not change when the broker replays more records.

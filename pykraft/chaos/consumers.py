@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.chaos import remedies
 from pykraft.chaos.commits import GroupCommits
@@ -17,7 +17,7 @@ from pykraft.core.image.model import TopicPartition
 from pykraft.core.log.batch import BatchHeader
 from pykraft.protocol.errors import ErrorCode
 
-PartitionName: TypeAlias = tuple[str, int]
+type PartitionName = tuple[str, int]
 _KEEP_POLLING: Final = "keep polling after errors; if the application does, try a later version of the client"
 _FOLLOWER_RESPONSES: Final = 10
 """A consumer without a group counts as tailing a partition once this many responses have brought it to the log end."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal, NamedTuple, TypeAlias, get_args
+from typing import Final, Literal, NamedTuple, get_args
 
 from pykraft.chaos.harms import DISTURBANCE, Harm
 
-Kind: TypeAlias = Literal[
+Kind = Literal[
     "lost", "duplicated", "reordered", "skipped", "stalled", "crashed", "left_open", "abandoned", "missing", "repeated"
 ]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)

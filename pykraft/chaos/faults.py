@@ -12,7 +12,7 @@ import math
 import re
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
-from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias, get_args
+from typing import Annotated, Any, ClassVar, Final, Literal, get_args
 
 import msgspec
 from msgspec import Meta
@@ -39,25 +39,25 @@ SECONDS_MAX: Final = 86_400.0
 TEXT_OPTIONS: Final = ("topic", "group", "release", "rack", "transactional_id")
 """The options whose command-line values stay strings, even if they look like numbers."""
 
-Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=SECONDS_MAX)]
-Number: TypeAlias = Annotated[int, Meta(ge=0, le=2**31 - 1)]
-Aim: TypeAlias = Number | Literal["leader", "follower", "coordinator", "all", "transaction_coordinator"]
+Seconds = Annotated[float, Meta(ge=0, le=SECONDS_MAX)]
+Number = Annotated[int, Meta(ge=0, le=2**31 - 1)]
+Aim = Number | Literal["leader", "follower", "coordinator", "all", "transaction_coordinator"]
 
 
 def _about(description: str) -> Meta:
     return Meta(description=description)
 
 
-ForSeconds: TypeAlias = Annotated[Seconds | None, _about("end the fault after this time; default: when it is ended")]
-Topic: TypeAlias = Annotated[str | None, _about("the topic; default: all but Kafka's internal topics")]
-Partition: TypeAlias = Annotated[Number | None, _about("the partition's number; default: all")]
-Group: TypeAlias = Annotated[str | None, _about("the consumer group; default: all")]
-NewRelease: TypeAlias = Annotated[str | None, _about("come back as this Kafka release, such as 4.1")]
-ApiVersions: TypeAlias = Annotated[
+ForSeconds = Annotated[Seconds | None, _about("end the fault after this time; default: when it is ended")]
+Topic = Annotated[str | None, _about("the topic; default: all but Kafka's internal topics")]
+Partition = Annotated[Number | None, _about("the partition's number; default: all")]
+Group = Annotated[str | None, _about("the consumer group; default: all")]
+NewRelease = Annotated[str | None, _about("come back as this Kafka release, such as 4.1")]
+ApiVersions = Annotated[
     dict[str, Number] | None, _about("come back with these highest API versions, such as {Metadata = 6}")
 ]
-Partitions: TypeAlias = Annotated[dict[str, list[Number]], _about("partitions by topic, such as {orders = [0, 1]}")]
-Configs: TypeAlias = Annotated[dict[str, str | int | float | bool] | None, _about("topic configs")]
+Partitions = Annotated[dict[str, list[Number]], _about("partitions by topic, such as {orders = [0, 1]}")]
+Configs = Annotated[dict[str, str | int | float | bool] | None, _about("topic configs")]
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

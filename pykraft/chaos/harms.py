@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Flag, StrEnum, auto
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.broker.network.conditions import HEALTHY, Conditions
 
@@ -20,7 +20,7 @@ class Impairment:
     is_metadata_stale: bool = False
 
 
-Impaired: TypeAlias = Sequence[tuple[int, Impairment]]
+type Impaired = Sequence[tuple[int, Impairment]]
 """Pairs of a broker id and the effect that a fault has on that broker."""
 
 

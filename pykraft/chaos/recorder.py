@@ -201,7 +201,7 @@ class Recorder:
                     )
                 try:
                     records = writes.fingerprints(bytes(data.records))
-                except (ApiError, ValueError):  # The latter is for an unknown codec.
+                except ApiError, ValueError:  # The latter is for an unknown codec.
                     continue
                 header = read_header(data.records)
                 attempt = Attempt(

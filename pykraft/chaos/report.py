@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 from xml.etree import ElementTree as ET
 
 import msgspec
@@ -45,7 +45,7 @@ _SCOPES: Final[Mapping[Kind, str]] = {
 }
 """A qualifier that the report prints after a kind of finding to explain it, as in "lost (by brokers)"."""
 
-Line: TypeAlias = list[tuple[str, str]]
+type Line = list[tuple[str, str]]
 """A report line as pairs of text and style. The style is bad, good, warn, quiet, title or empty."""
 
 

@@ -15,7 +15,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import cycle
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import STEPS_MAX, Schedule, Step
@@ -34,7 +34,7 @@ _HITS_MIN: Final = 3
 _RARE_REQUEST_S: Final = 6.0
 """How long a fault rule waits for an infrequent request; longer than the default auto-commit interval."""
 
-_Draw: TypeAlias = Callable[[float], f.Fault]
+type _Draw = Callable[[float], f.Fault]
 """A function that creates a fault, given its duration in seconds."""
 
 

@@ -9,7 +9,7 @@ import argparse
 import json
 import sys
 from collections.abc import Callable
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from pykraft.cli.shared.common import CANNOT_RUN, DONE, add_commands
 from pykraft.cli.shared.pipes import only_prints
@@ -25,7 +25,6 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 LINE_BYTES_MAX: Final = 201 * MIB
 
 Object = dict[str, Any]
-T = TypeVar("T")
 
 _SUMMARIES: Final = {
     "decode": "decode a message or a metadata record to JSON",
@@ -112,7 +111,7 @@ def _no_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not JSON; as a value of a field it is the text {name!r}")
 
 
-def _field(given: Object, key: str, kind: type[T]) -> T:
+def _field[T](given: Object, key: str, kind: type[T]) -> T:
     value = given.get(key)
     if type(value) is not kind:
         raise LineError(f"needs {key!r}, {'an integer' if kind is int else 'a text'}")

@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import trio
@@ -56,7 +56,7 @@ LEVEL_MAX: Final = 2**15 - 1
 LAG_MAX: Final = 100
 """The maximum lag, in records, at which an observer may become a voter. Such a lag is made up within a second."""
 
-VoterChange: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData
+type VoterChange = AddRaftVoterRequestData | RemoveRaftVoterRequestData
 
 
 class Turn(StrEnum):

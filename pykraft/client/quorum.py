@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -45,9 +45,6 @@ CLOSE_TIMEOUT_S: Final = 1.0
 """The timeout for closing a connection, which includes sending TLS's close_notify."""
 RECHECK_TIMEOUT_S: Final = 0.5
 """The short timeout for a controller that timed out in the last search, and cannot have been elected since."""
-
-T = TypeVar("T", bound=Message)
-Found = TypeVar("Found")
 
 
 class NodeRequestError(PykraftError):
@@ -102,7 +99,7 @@ class NodeClient:
         self._connection = connection
         self._versions = NodeApiVersions()
 
-    async def ask(self, request: Message, response: type[T]) -> T:
+    async def ask[T: Message](self, request: Message, response: type[T]) -> T:
         """Send a request and return the response.
 
         Raises NodeRequestError when the two sides have no version in common.
@@ -194,7 +191,7 @@ def _as_request_errors(address: str, timeout_s: Callable[[], float]) -> Iterator
 
 
 @asynccontextmanager
-async def connected_to_first(
+async def connected_to_first[Found](
     addresses: Sequence[str],
     timeout_s: Callable[[str], float],
     security: ClientSecurity | None,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -16,10 +16,8 @@ A healthy node responds sooner, so normally no extra requests are sent.
 """
 NOTICE_AFTER_S: Final = 4.0
 
-T = TypeVar("T")
 
-
-async def first_success(
+async def first_success[T](
     addresses: Sequence[str], attempt: Callable[[str], Awaitable[T | None]], is_repeated: Callable[[str], bool]
 ) -> T | None:
     """Call `attempt` for each address with staggered starts, and return the first result that is not None.

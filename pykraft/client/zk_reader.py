@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -43,8 +43,7 @@ ZNODES_PER_TURN: Final = 1_000
 ACLS_PER_PROBE: Final = 100
 """The number of ACL znodes to read at once when only the existence of an ACL matters."""
 
-K = TypeVar("K")
-_Unreadable: TypeAlias = dict[str, ZnodeError] | None
+type _Unreadable = dict[str, ZnodeError] | None
 """A dict that collects the errors of unreadable znodes by path, or None if such errors are to be raised."""
 
 
@@ -74,7 +73,7 @@ async def topic_names(port: ZooKeeperPort) -> tuple[list[str], list[str]]:
 
 async def read_topics(
     port: ZooKeeperPort, names: Sequence[str], passwords: PasswordEncoder, *, strict: bool
-) -> AsyncGenerator[dict[str, ZkTopic], None]:
+) -> AsyncGenerator[dict[str, ZkTopic]]:
     """Yield the named topics with their configs and partitions, in order, in chunks of about a thousand partitions.
 
     A missing topic is included without partitions. With `strict`, raises ZnodeError for a znode that cannot be read.
@@ -200,7 +199,7 @@ async def read_again(
         contents.topics |= chunk
 
 
-def _forget(held: dict[K, Any], keys: Iterable[K]) -> None:
+def _forget[K](held: dict[K, Any], keys: Iterable[K]) -> None:
     for key in keys:
         held.pop(key, None)
 

@@ -6,7 +6,7 @@ import errno
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -22,8 +22,8 @@ CLOSING_TURNS_MAX: Final = 20
 """Turns of the event loop that a cancelled connection gets to close its socket. It needs two or three."""
 _EXHAUSTED: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
 
-Handler: TypeAlias = Callable[[trio.SocketStream], Awaitable[object]]
-MakeRoom: TypeAlias = Callable[[str, str], bool]
+type Handler = Callable[[trio.SocketStream], Awaitable[object]]
+type MakeRoom = Callable[[str, str], bool]
 """A callback that closes another connection to admit a new one, or logs why it cannot and returns False.
 
 Its arguments are the new peer and the name of the limit that was reached.

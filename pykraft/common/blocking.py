@@ -8,7 +8,7 @@ from concurrent.futures import CancelledError, Future
 from contextlib import contextmanager, suppress
 from threading import Event, Thread, current_thread, main_thread
 from types import FrameType
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
 import trio
 
@@ -16,9 +16,6 @@ from pykraft.common import real_time
 
 CLEAN_UP_TIMEOUT_S: Final = 60.0
 """How long an interrupted caller waits for the event loop in another thread, which may be stuck in a callback."""
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 
 class _RealClock(trio.abc.Clock):
@@ -32,7 +29,7 @@ class _RealClock(trio.abc.Clock):
         return deadline - real_time.monotonic()
 
 
-def run_blocking(function: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
+def run_blocking[T, *Arguments](function: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
     """Like `trio.run`, on the real clock, and also from within a trio task.
 
     If a signal handler raises, as for Ctrl-C or pytest-timeout, the function is cancelled, and that error is raised.
@@ -59,7 +56,7 @@ class _InterruptibleRun:
         self._has_ended = Event()
         self._interruption: BaseException | None = None
 
-    def call(self, function: Callable[[], Awaitable[T]]) -> T:
+    def call[T](self, function: Callable[[], Awaitable[T]]) -> T:
         """Run the function in an event loop in this thread."""
         try:
             with self._watching_signals():
@@ -81,7 +78,7 @@ class _InterruptibleRun:
         if self._token is not None:
             self._has_ended.wait(CLEAN_UP_TIMEOUT_S)
 
-    async def _main(self, function: Callable[[], Awaitable[T]]) -> T:
+    async def _main[T](self, function: Callable[[], Awaitable[T]]) -> T:
         self._token = trio.lowlevel.current_trio_token()
         if not self._is_cancelled:
             with self._scope:
@@ -114,7 +111,7 @@ class _InterruptibleRun:
                     signal.signal(number, handler)
 
 
-def outside_trio(function: Callable[[], T]) -> T:
+def outside_trio[T](function: Callable[[], T]) -> T:
     """Call a function that must not run inside `trio.run`. If trio is running, block while a new thread calls it."""
     if not trio.lowlevel.in_trio_run():
         return function()

@@ -13,14 +13,12 @@ from array import array
 from collections.abc import Callable
 from itertools import accumulate
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from pykraft.common.user_files import MIB, UserFileError, as_utf8, read_bytes, read_text
 from pykraft.errors import PykraftError
-
-T = TypeVar("T")
 
 JSON_BYTES_MAX: Final = 512 * MIB
 """The default limit on a JSON file. A raw ZooKeeper dump has about 550 bytes for each partition."""
@@ -64,7 +62,7 @@ class DocumentLimitError(DocumentError):
     """A document is nested too deep, or has a number that is too long."""
 
 
-def decode_json(data: bytes, decode: Callable[[bytes], T] = msgspec.json.decode) -> T:
+def decode_json[T](data: bytes, decode: Callable[[bytes], T] = msgspec.json.decode) -> T:
     """Check UTF-8 JSON against the limits on depth and number length, and return `decode(data)`.
 
     Raises DocumentError if a limit is exceeded or if msgspec or json rejects the data. A PykraftError from `decode`
@@ -149,7 +147,7 @@ def _reason(error: Exception) -> str:
     return text if len(text) <= _REASON_CHARACTERS else f"{text[:half]}…{text[-half:]}"
 
 
-def read_json(path: Path, kind: str, decode: Callable[[bytes], T], bytes_max: int = JSON_BYTES_MAX) -> T:
+def read_json[T](path: Path, kind: str, decode: Callable[[bytes], T], bytes_max: int = JSON_BYTES_MAX) -> T:
     """Read a JSON file, which may be compressed with gzip, as `decode_json` does. Raises UserFileError.
 
     `kind` completes the message "PATH is not …".
@@ -162,7 +160,7 @@ def read_toml(path: Path, kind: str) -> dict[str, Any]:
     return _read(path, kind, lambda: decode_toml(read_text(path, TOML_BYTES_MAX)))
 
 
-def _read(path: Path, kind: str, read: Callable[[], T]) -> T:
+def _read[T](path: Path, kind: str, read: Callable[[], T]) -> T:
     try:
         return read()
     except DocumentError as error:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 from weakref import WeakSet
 
 
@@ -15,12 +15,10 @@ class _File(Protocol):
     def fileno(self) -> int: ...
 
 
-FileT = TypeVar("FileT", bound=_File)
-
 _files: Final = WeakSet[_File]()
 
 
-def not_inherited(file: FileT) -> FileT:
+def not_inherited[FileT: _File](file: FileT) -> FileT:
     """Register a socket or file so that forked children release it, and return it."""
     _files.add(file)
     return file

@@ -6,7 +6,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -14,8 +14,6 @@ from pykraft.common.blocking import outside_trio
 from pykraft.common.forks import not_inherited
 from pykraft.common.host import require_host
 from pykraft.errors import PykraftError
-
-T = TypeVar("T")
 
 
 class ForkedError(PykraftError):
@@ -35,7 +33,7 @@ class NodeThread(threading.Thread):
         """Whether this process is a forked child, in which the thread does not exist."""
         return self._pid != os.getpid()
 
-    def wait_for(self, call: Callable[[], T]) -> T:
+    def wait_for[T](self, call: Callable[[], T]) -> T:
         """Run `call`, which uses `trio.from_thread`, even if the caller is itself a trio task. Raises ForkedError.
 
         In a node's own thread, as in a fault rule's callback, trio raises RuntimeError instead of deadlocking.

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import AnyStr
 
 
-def by_topic(partitions: Iterable[tuple[AnyStr, int]]) -> dict[AnyStr, list[int]]:
+def by_topic[Topic: (str, bytes)](partitions: Iterable[tuple[Topic, int]]) -> dict[Topic, list[int]]:
     """Return the partition indexes of each topic name or topic id. Topics and indexes are in ascending order."""
-    topics: dict[AnyStr, list[int]] = {}
+    topics: dict[Topic, list[int]] = {}
     for topic, index in sorted(partitions):
         topics.setdefault(topic, []).append(index)
     return topics

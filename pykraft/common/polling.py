@@ -7,13 +7,11 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from types import CoroutineType, GeneratorType
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
 from pykraft.common import real_time
-
-T = TypeVar("T")
 
 POLL_INTERVAL_S: Final = 0.05
 
@@ -28,7 +26,7 @@ def is_true(result: object, error: type[Exception] = TypeError) -> bool:
     return bool(result)
 
 
-def poll(
+def poll[T](
     probe: Callable[[], T],
     timeout_s: float,
     *,
@@ -55,7 +53,7 @@ def wait_cancellably(changed: threading.Condition, condition: Callable[[], objec
                 trio.from_thread.check_cancelled()
 
 
-async def async_poll(
+async def async_poll[T](
     probe: Callable[[], Awaitable[T]],
     timeout_s: float,
     *,

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from ipaddress import IPv6Address, ip_address
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 import trio
@@ -28,7 +28,7 @@ FREE_PORT_ATTEMPTS_MAX: Final = 200
 _UNUSABLE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT, errno.EINVAL, errno.ENODEV)
 """The errors for an address that this machine lacks, such as `::1` without IPv6, or `fe80::1` without an interface."""
 
-_Address: TypeAlias = tuple[Any, ...]
+type _Address = tuple[Any, ...]
 """A socket address: the IP address and the port, and for IPv6 also the flow label and the scope."""
 
 _blocks: Final = WeakKeyDictionary[socket.socket, Block | None]()

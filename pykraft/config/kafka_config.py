@@ -10,7 +10,7 @@ import os
 import re
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from pykraft.common.address import HostPort
 from pykraft.common.java.numbers import parse_integer
@@ -31,8 +31,6 @@ from pykraft.config.listeners import (
 from pykraft.config.properties import Properties
 from pykraft.config.providers import PROVIDERS, Providers, placeholders
 from pykraft.config.values import ConfigType, parse_value
-
-T = TypeVar("T")
 
 BOOTSTRAP_SERVERS: Final = "controller.quorum.bootstrap.servers"
 CONTROLLER_LISTENERS: Final = "controller.listener.names"
@@ -158,7 +156,7 @@ class KafkaConfig(Mapping[str, str]):
         """Return whether a key has a non-empty value. An unresolvable config provider placeholder counts as set."""
         return key in self.unknown or bool(self.known.get(key))
 
-    def parsed(self, key: str, parse: Callable[[str], T], default: str = "") -> T:
+    def parsed[T](self, key: str, parse: Callable[[str], T], default: str = "") -> T:
         """Apply `parse` to the value of `key`, or to `default` if the key is absent.
 
         A ValueError from `parse` is raised as a ConfigError that names the key.

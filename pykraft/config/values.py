@@ -8,16 +8,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.common.java.numbers import java_double, parse_double, parse_integer
 from pykraft.common.java.text import equals_ignore_case, is_true, trim
 from pykraft.errors import PykraftError
 
-ConfigValue: TypeAlias = bool | int | float | str | tuple[str, ...]
+type ConfigValue = bool | int | float | str | tuple[str, ...]
 """A parsed config value. The types stand for BOOLEAN, SHORT/INT/LONG, DOUBLE, STRING/CLASS/PASSWORD and LIST."""
 
-Check: TypeAlias = Callable[[str, ConfigValue], None]
+type Check = Callable[[str, ConfigValue], None]
 """Takes a config's name and value, and raises ConfigValueError for one that is not allowed (ConfigDef.Validator)."""
 
 

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
 import trio
 from msgspec import structs
@@ -21,9 +21,8 @@ from pykraft.errors import PykraftError, is_expected, root_causes
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
 
-T = TypeVar("T")
-Check: TypeAlias = Callable[[T], Awaitable[None]]
-Mutant: TypeAlias = Mapping[str, object]
+type Check[T] = Callable[[T], Awaitable[None]]
+type Mutant = Mapping[str, object]
 """A small fault that must make a case fail, usually the options of a fault rule (`pykraft.faults.kinds.ON`)."""
 
 KEEPS_OPEN: Final[Mutant] = {"keeps_open": True}
@@ -200,7 +199,7 @@ def if_possible(part: str) -> Iterator[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Case(Generic[T]):
+class Case[T]:
     """One test case. `source` names the class and method of Kafka that has or tests the behaviour, and maybe a KIP.
 
     `rule` is the behaviour as a sentence that stands alone. The case applies to the releases from `since` to `until`,
@@ -236,7 +235,7 @@ class Case(Generic[T]):
 
 
 @dataclass(frozen=True)
-class EarlyStart(Generic[T]):
+class EarlyStart[T]:
     """A slow scenario that is started in the background ahead of its group of cases, to save time.
 
     The runner calls `start` when it reaches the earlier group whose id is `beside`.
@@ -247,7 +246,7 @@ class EarlyStart(Generic[T]):
 
 
 @dataclass(frozen=True)
-class Group(Generic[T]):
+class Group[T]:
     """Cases with one subject, in the order of execution. The ids of the cases begin with `id`."""
 
     id: str
@@ -393,7 +392,7 @@ def expect_error_pairs(pairs: Mapping[str, tuple[int, object]]) -> None:
     expect_errors({label: each[1] for label, each in pairs.items()}, {label: each[0] for label, each in pairs.items()})
 
 
-async def concurrently(*tasks: Callable[[], Awaitable[T]]) -> list[T]:
+async def concurrently[T](*tasks: Callable[[], Awaitable[T]]) -> list[T]:
     """Run the tasks concurrently and return their results in order. Raises the error of a task that fails."""
     results: dict[int, T] = {}
 
@@ -414,7 +413,7 @@ def decisive(error: Exception) -> BaseException:
     return min(root_causes(error), key=lambda each: (isinstance(each, SkippedError), is_expected(each)))
 
 
-def only(entries: Sequence[T]) -> T:
+def only[T](entries: Sequence[T]) -> T:
     """Return the single entry of a list in a response. Raises FailedError when there are none or several."""
     if len(entries) != 1:
         struct: Any = type(entries[0]) if entries else None

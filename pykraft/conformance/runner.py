@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from string import digits
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 import trio
@@ -89,9 +89,6 @@ class Target(Protocol):
     async def facts(self) -> report.Target:
         """Describe the target for the report."""
         ...
-
-
-T = TypeVar("T", bound=Target)
 
 
 class SelectionError(PykraftError, ValueError):
@@ -199,7 +196,7 @@ class Watcher:
         """
 
 
-async def run(
+async def run[T: Target](
     groups: Iterable[Group[T]],
     target: T,
     selection: Selection,
@@ -221,7 +218,7 @@ async def run(
     return results
 
 
-async def require_target(groups: Iterable[Group[T]], target: T, selection: Selection) -> None:
+async def require_target[T: Target](groups: Iterable[Group[T]], target: T, selection: Selection) -> None:
     """Let each group that will run check that the target is suitable. Raises SkippedError or the check's errors."""
     for group in groups:
         if group.require_target and any(_will_run(case, target, selection) for case in group):
@@ -229,7 +226,7 @@ async def require_target(groups: Iterable[Group[T]], target: T, selection: Selec
                 await group.require_target(target)
 
 
-def _with_early_starts(
+def _with_early_starts[T: Target](
     groups: Sequence[Group[T]], target: T, selection: Selection, nursery: trio.Nursery
 ) -> Iterator[Group[T]]:
     """Yield the selected groups of cases, and start slow scenarios of later groups early, in the background."""
@@ -248,15 +245,15 @@ def _with_early_starts(
         yield group
 
 
-def _will_run(case: Case[T], target: T, selection: Selection) -> bool:
+def _will_run[T: Target](case: Case[T], target: T, selection: Selection) -> bool:
     try:
         target.require_apis(case)
-    except (SkippedError, FailedError):
+    except SkippedError, FailedError:
         return False
     return selection.includes(case) and selection.missing(case, target.release) is None
 
 
-async def _run_groups(
+async def _run_groups[T: Target](
     groups: Iterable[Group[T]], target: T, selection: Selection, known: KnownFailures, watcher: Watcher, attempts: int
 ) -> list[Result]:
     results: list[Result] = []
@@ -301,7 +298,9 @@ def _last_cases(results: Sequence[Result]) -> str:
     return results[-1].id + (f"; the case before was {ran[-1]}" if ran else "")
 
 
-async def _run_with_retries(case: Case[T], target: T, watcher: Watcher, attempts: int, *, strict: bool) -> Result:
+async def _run_with_retries[T: Target](
+    case: Case[T], target: T, watcher: Watcher, attempts: int, *, strict: bool
+) -> Result:
     disturbed: list[tuple[Result, str]] = []
     for attempt in range(1, attempts + 1):
         epoch = target.leader_epoch
@@ -333,7 +332,7 @@ async def _run_with_retries(case: Case[T], target: T, watcher: Watcher, attempts
     return case_result
 
 
-async def _run(case: Case[T], target: T, *, is_first: bool) -> Result:
+async def _run[T: Target](case: Case[T], target: T, *, is_first: bool) -> Result:
     begun_s = trio.current_time()
     verdict, fields = Verdict.PASS, dict[str, Any]()
     traffic: Iterable[Sent] = ()

@@ -16,13 +16,14 @@ import trio
 from pykraft.common import real_time
 from pykraft.common.path_checks import exists
 from pykraft.common.written_files import write_whole
+from pykraft.conformance import runner
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Group, Option
 from pykraft.conformance.causes import causes
 from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import RUN_GROUP, SUITE, Report, Result, Target, Verdict, interruption, reason, summary
-from pykraft.conformance.runner import Selection, SelectionError, T, require_target, run
+from pykraft.conformance.runner import Selection, SelectionError, require_target, run
 from pykraft.conformance.terminal import REASONS_MAX, Line, Progress, Status, print_plain, report_lines
 from pykraft.core.log.files import open_private
 from pykraft.journal.text import utc
@@ -90,7 +91,7 @@ class Output:
         self.write(Report(SUITE, began, "", target, {}, 0.0, summary(cases), RUN_GROUP, cases, notes=[note]))
 
 
-async def run_suite(
+async def run_suite[T: runner.Target](
     groups: Sequence[Group[T]], target: T, selection: Selection, output: Output, target_arguments: Sequence[str]
 ) -> int:
     """Run the selected cases, print the results, and return the exit code.

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import groupby
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line, show_status
@@ -41,7 +41,7 @@ from pykraft.conformance.waits import Wait, innermost
 from pykraft.core.image.metadata_version import MetadataVersion
 from pykraft.toolkit.ui.elements import shortened
 
-Line: TypeAlias = Sequence[tuple[str, str]]
+type Line = Sequence[tuple[str, str]]
 """A line of output as pairs of text and style. The style is bad, good, warn, quiet, title, or empty."""
 
 _SHOWN: Final[Mapping[Verdict, tuple[str, str]]] = {

@@ -6,7 +6,7 @@ import math
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -15,8 +15,6 @@ from pykraft.faults.errors import FaultError
 
 RECHECK_INTERVAL_S: Final = 0.1
 """The interval at which a wait checks for unreported changes, such as the cancellation of its trio task."""
-
-T = TypeVar("T")
 
 
 class Changes:
@@ -34,7 +32,7 @@ class Changes:
             if self._waiting:
                 self._changed.notify_all()
 
-    def wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
+    def wait_for[T](self, found: Callable[[], T], timeout_s: float) -> T:
         """Call `found` now and after each change, and return its first true result, or its last after `timeout_s`.
 
         In a worker thread of trio, raises trio.Cancelled when the task is cancelled. Raises FaultError for a timeout

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pykraft.common.documents import DocumentError, DocumentLimitError, decode_toml
 from pykraft.faults.crash import POINTS, crash_rule
@@ -24,8 +24,6 @@ from pykraft.faults.requests import Match, api_key, match_requests, request_rule
 from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.zookeeper import OPS, zookeeper_rule
 from pykraft.protocol.api import request_class
-
-T = TypeVar("T")
 
 
 class Form(Enum):
@@ -57,7 +55,7 @@ class RuleOption(NamedTuple):
     meaning: str
 
 
-RuleOptions: TypeAlias = Mapping[str, RuleOption]
+type RuleOptions = Mapping[str, RuleOption]
 
 
 @dataclass(frozen=True)
@@ -74,7 +72,7 @@ class Kind:
         return call(partial(self.add, rules), self.words, _with_fields(self.words, options))
 
 
-def call(function: Callable[..., T], words: RuleOptions, options: Mapping[str, object]) -> T:
+def call[T](function: Callable[..., T], words: RuleOptions, options: Mapping[str, object]) -> T:
     """Validate TOML or JSON options against the types in `words`, and call `function` with them. Raises FaultError."""
     checked = {name: _checked(name, words.get(name), value) for name, value in options.items()}
     try:

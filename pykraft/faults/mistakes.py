@@ -225,7 +225,7 @@ def _add_line(error: Exception, line: str) -> None:
 def _is_in_event_loop() -> bool:
     try:
         return trio.lowlevel.in_trio_run() or bool(sys.modules["asyncio"].get_running_loop())
-    except (KeyError, RuntimeError):
+    except KeyError, RuntimeError:
         return False
 
 

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field, fields
 from functools import partial
-from typing import Any, Final, Generic, TypeAlias
+from typing import Any, Final, Generic
 
 import trio
 from msgspec.structs import replace
@@ -35,12 +35,12 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
 
-Deliver: TypeAlias = Callable[[Any], Awaitable[Any]]
-Api: TypeAlias = str | ApiKey | type[Message]
+type Deliver = Callable[[Any], Awaitable[Any]]
+type Api = str | ApiKey | type[Message]
 """An API by Kafka's name, by its key, or by the class of its request."""
-When: TypeAlias = Callable[[Request], bool]
-Respond: TypeAlias = Callable[[Request], Any]
-Change: TypeAlias = Callable[[Request, Any], Any]
+type When = Callable[[Request], bool]
+type Respond = Callable[[Request], Any]
+type Change = Callable[[Request, Any], Any]
 
 log = logging.getLogger(__name__)
 
@@ -311,7 +311,7 @@ def _corruption(name: object, api: ApiKey | None) -> Corruption:
         raise unknown("corruption", name, [each.value for each in Corruption]) from None
 
 
-Holding: TypeAlias = Callable[[KafkaRequest], AbstractContextManager[object]]
+type Holding = Callable[[KafkaRequest], AbstractContextManager[object]]
 """Returns the context in which a rule holds or delays an outgoing request, and then sends or fails it."""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.options import Delay, description, frequency
@@ -14,8 +14,8 @@ from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.gated_port import BrokenConnectionError, ZooKeeperAclReads, ZooKeeperReads, ZooKeeperTransaction
 from pykraft.zookeeper.port import OK_RESULT, Check, Create, Delete, GetChildren, GetData, OpResult, ReadError, SetData
 
-Deliver: TypeAlias = Callable[[Any], Awaitable[Any]]
-ZooKeeperRequest: TypeAlias = ZooKeeperReads | ZooKeeperAclReads | ZooKeeperTransaction
+type Deliver = Callable[[Any], Awaitable[Any]]
+ZooKeeperRequest = ZooKeeperReads | ZooKeeperAclReads | ZooKeeperTransaction
 
 ANSWERS_KEPT_MAX: Final = 10_000
 """The maximum number of earlier responses that a rule for stale reads keeps. The oldest are dropped first."""

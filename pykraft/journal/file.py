@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Annotated, BinaryIO, Final, TypeAlias
+from typing import Annotated, BinaryIO, Final
 
 import msgspec
 
@@ -93,7 +93,7 @@ class LeftOut(msgspec.Struct, tag="left_out", tag_field="type"):
     requests: int
 
 
-Line: TypeAlias = Begin | RequestLine | ResponseLine | LeftOut
+Line = Begin | RequestLine | ResponseLine | LeftOut
 
 _decoder: Final = msgspec.json.Decoder(Line)
 

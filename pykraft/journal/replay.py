@@ -171,7 +171,7 @@ class Replay:
             try:
                 with trio.fail_after(ANSWER_TIMEOUT_S):
                     return (await connection.ask(request, 1, DescribeClusterResponseData)).cluster_id or None
-            except (FrameError, ProtocolError, trio.BrokenResourceError, trio.TooSlowError):
+            except FrameError, ProtocolError, trio.BrokenResourceError, trio.TooSlowError:
                 return None
 
     async def observers(self) -> list[int]:
@@ -180,7 +180,7 @@ class Replay:
             try:
                 with trio.fail_after(ANSWER_TIMEOUT_S):
                     response = await connection.ask(describe_quorum(), 0, DescribeQuorumResponseData)
-            except (FrameError, ProtocolError, trio.BrokenResourceError, trio.TooSlowError):
+            except FrameError, ProtocolError, trio.BrokenResourceError, trio.TooSlowError:
                 return []
         return sorted(
             each.replica_id for topic in response.topics for part in topic.partitions for each in part.observers
@@ -241,7 +241,7 @@ class Replay:
             try:
                 await frames.write(frame)
                 response = await frames.read()
-            except (FrameError, trio.BrokenResourceError):
+            except FrameError, trio.BrokenResourceError:
                 pass
         if response is None:
             await trio.aclose_forcefully(stream)

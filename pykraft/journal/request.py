@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar, cast
 
 import msgspec
 
@@ -15,13 +15,8 @@ from pykraft.protocol.message import Message, Struct
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest, broker_of
 
-if TYPE_CHECKING:
-    import typing_extensions
-
-    RequestT = typing_extensions.TypeVar("RequestT", default=Any)
-    ResponseT = typing_extensions.TypeVar("ResponseT", default=Any)
-else:
-    RequestT, ResponseT = TypeVar("RequestT"), TypeVar("ResponseT")
+RequestT = TypeVar("RequestT", default=Any)
+ResponseT = TypeVar("ResponseT", default=Any)
 
 
 class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True):

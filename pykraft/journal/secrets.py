@@ -219,7 +219,7 @@ def _blanked_batch(data: bytes) -> bytes:
         blanked = [
             _blanked_record(value) if _record_may_hold_secrets(value[_RECORD_KEY]) else value for value in values
         ]
-    except (LogError, ProtocolError, IndexError):  # IndexError: a record without a key
+    except LogError, ProtocolError, IndexError:  # IndexError: a record without a key
         return bytes(len(data))
     if all(new is old for new, old in zip(blanked, values, strict=True)):
         if len(_harmless) >= HARMLESS_MAX:

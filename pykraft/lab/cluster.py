@@ -7,7 +7,7 @@ import shutil
 import sys
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 from pykraft.common.address import HostPort
 from pykraft.common.path_checks import exists
@@ -25,8 +25,6 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 ZOOKEEPER_HEAP_MB = 384
 BROKER_HEAP_MB = 384
 CONTROLLER_HEAP_MB = 384
-
-AnyNode = TypeVar("AnyNode", bound="Node")
 
 
 def new_cluster_id() -> str:
@@ -311,7 +309,7 @@ class Lab:
         )
         return Process(directory.name, command, directory)
 
-    def _start(self, node: AnyNode, wait: bool) -> AnyNode:
+    def _start[AnyNode: Node](self, node: AnyNode, wait: bool) -> AnyNode:
         self.nodes[node.name] = node
         if wait:
             return node.start()

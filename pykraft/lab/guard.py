@@ -30,7 +30,7 @@ def start_time(pid: int) -> str | None:
     if (PROC / "self/stat").exists():
         try:
             fields = (PROC / f"{pid}/stat").read_bytes().rpartition(b")")[2].decode().split()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return None
         return None if fields[0] == "Z" else fields[19]
     # The text must be the same in the shell that later runs `lab down`.

@@ -59,7 +59,7 @@ def java_version() -> int | None:
     path = find("java")
     try:
         return None if path is None else _java_version(Path(path).resolve(), path)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
 
 
@@ -76,7 +76,7 @@ def _version_problem(path: str, lowest: int) -> str | None:
         return None
     try:
         version = _java_version(Path(path).resolve(), path)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return f"`{path} -version` fails"  # macOS has a `java` even without a JDK.
     if version is not None and version < lowest:
         return f"{path} is Java {version}, but {lowest} or later is needed"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import trio
 
@@ -25,8 +25,6 @@ PYKRAFT: Final = "pykraft"
 LEADER_TIMEOUT_S: Final = 120.0
 REQUEST_TIMEOUT_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.02
-
-T = TypeVar("T")
 
 
 class Quorum:
@@ -133,7 +131,7 @@ class Quorum:
         self.wait_leader(other_than=killed)
         return killed
 
-    def _wait(self, condition: Callable[[], T], what: str) -> T:
+    def _wait[T](self, condition: Callable[[], T], what: str) -> T:
         if not (result := poll(condition, LEADER_TIMEOUT_S, interval_s=POLL_INTERVAL_S)):
             raise LabError(f"timed out after {LEADER_TIMEOUT_S:.0f} s waiting for {what}; see {self._lab.folder}")
         return result
@@ -142,7 +140,7 @@ class Quorum:
         """Return the quorum as this controller describes it, or None if it is not the leader."""
         try:
             response = run_blocking(self._describe_quorum, node)
-        except (OSError, ProtocolError, FrameError, trio.BrokenResourceError, trio.TooSlowError):
+        except OSError, ProtocolError, FrameError, trio.BrokenResourceError, trio.TooSlowError:
             return None
         if response.error_code or not response.topics or response.topics[0].partitions[0].error_code:
             return None

@@ -66,7 +66,7 @@ def _problem(node: Node, broker_ids: Collection[int], topics: Collection[str]) -
             metadata = connection.ask(request, METADATA_VERSION, MetadataResponseData)
     except TimeoutError:
         return f"{node.name} does not respond to Metadata"
-    except (OSError, FrameError, ProtocolError):
+    except OSError, FrameError, ProtocolError:
         return None  # The test has given the broker other listeners, for which the lab has no credentials.
     if unlisted_brokers := set(broker_ids) - {broker.node_id for broker in metadata.brokers}:
         return f"the Metadata of {node.name} lacks broker {min(unlisted_brokers)}"

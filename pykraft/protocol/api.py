@@ -9,7 +9,7 @@ import functools
 import importlib
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pykraft.protocol.api_tables import APIS, MODULES, RECORDS, ApiKey
 from pykraft.protocol.codec.cache import Decoder, Encoder
@@ -37,8 +37,6 @@ __all__ = [
     "spec",
 ]
 
-K = TypeVar("K", int, str)
-V = TypeVar("V")
 
 BASE_RELEASE: Final = "3.9.1"
 
@@ -83,7 +81,7 @@ def record_versions(release: str) -> Mapping[str, tuple[int, int]]:
     return MappingProxyType(dict(_as_of(release, RELEASE_RECORDS)))
 
 
-def _as_of(release: str, changes: Mapping[str, Mapping[K, V | None]]) -> list[tuple[K, V]]:
+def _as_of[K: (int, str), V](release: str, changes: Mapping[str, Mapping[K, V | None]]) -> list[tuple[K, V]]:
     """Apply the `changes` of each release up to `release`, and return the resulting entries sorted by key."""
     if release not in changes:
         raise UnsupportedVersionError(f"release {release!r} is not known: {', '.join(changes)} are")

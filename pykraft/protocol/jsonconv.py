@@ -11,14 +11,14 @@ import base64
 import binascii
 import math
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 
 from pykraft.protocol.errors import EncodeError, JsonError, described
 from pykraft.protocol.layout import NONE, Field, check_version, fields_by_name, layout
 from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.uuids import uuid_from_text, uuid_to_text
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 M = TypeVar("M", bound=Message)
 
 _RANGES: Final = {

@@ -58,7 +58,7 @@ def decode_record(data: bytes | bytearray | memoryview) -> ApiMessageAndVersion:
         at = p
         try:
             value, p = read_varint(raw, p)
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             raise DecodeError(what, at, "not an unsigned varint") from None
         if what == "frameVersion" and value != FRAME_VERSION:
             raise DecodeError(what, at, f"frame version {value}, expected {FRAME_VERSION}")

@@ -3,9 +3,9 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import Final
 
-Api: TypeAlias = tuple[int, int, tuple[str, ...], bool]
+type Api = tuple[int, int, tuple[str, ...], bool]
 
 # release, oldest first: what is new or other than in the one before; None is what it has no longer.
 # By API key: lowest and highest version, listeners, whether the highest version is unstable.

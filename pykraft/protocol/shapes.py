@@ -9,14 +9,14 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from pykraft.protocol.layout import FIXED, Field, field_is_flexible, untagged
 from pykraft.protocol.structs import AnyStruct
 from pykraft.protocol.varint import varint
 
 # The lengths in a struct, in the order of its fields, tagged ones apart; -1 is null.
-Shape: TypeAlias = tuple[int, ...]
+type Shape = tuple[int, ...]
 
 
 class Part(NamedTuple):

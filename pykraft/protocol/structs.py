@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import ClassVar, TypeAlias
+from typing import ClassVar
 
 import msgspec
 
 # Tag and content of each tagged field that the schema does not know, in the order of the tags.
-UnknownTaggedFields: TypeAlias = tuple[tuple[int, bytes], ...]
+type UnknownTaggedFields = tuple[tuple[int, bytes], ...]
 
 
 class AnyStruct:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 import binascii
 import random
-from typing import Final, TypeAlias
+from typing import Final
 
-Uuid: TypeAlias = bytes
+Uuid = bytes
 
 ZERO_UUID: Final[Uuid] = bytes(16)
 METADATA_TOPIC_ID: Final[Uuid] = bytes(15) + b"\x01"
@@ -29,7 +29,7 @@ def uuid_from_text(text: str) -> Uuid:
     try:
         raw = text.encode("ascii").translate(_FROM_URL_SAFE)
         uuid = binascii.a2b_base64(raw.rstrip(b"=") + b"==", strict_mode=True)
-    except (UnicodeEncodeError, binascii.Error):
+    except UnicodeEncodeError, binascii.Error:
         uuid = b""
     if len(uuid) != len(ZERO_UUID):
         raise ValueError(f"not a Uuid (22 characters of URL-safe base64): {text!r}")

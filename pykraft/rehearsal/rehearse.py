@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 from pykraft.common.blocking import run_blocking
 from pykraft.core.migration.preconditions import RESTART_BROKERS
@@ -36,8 +36,6 @@ from pykraft.zookeeper.dump import TreeDump, ZnodeDump, load_tree
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.znodes import ZnodeError, decode_controller
 
-P = ParamSpec("P")
-T = TypeVar("T")
 NOT_COMPARED: Final = (
     "simulated brokers hold no messages and serve no clients, so end offsets, advertised addresses and the responses to"
     " requests are not compared; --release runs real brokers"
@@ -133,7 +131,7 @@ def _use_simulated_readers(
     cluster.read_partitions = _once_before_claim(zookeeper, cluster.read_partitions)
 
 
-def _once_before_claim(zookeeper: FakeZooKeeper, read: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+def _once_before_claim[**P, T](zookeeper: FakeZooKeeper, read: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
     """Wrap `read` to cache its first result until a KRaft controller claims ZooKeeper; nothing changes before then."""
     kept: list[T] = []
 

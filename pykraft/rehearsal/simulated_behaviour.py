@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import cache, partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -45,7 +45,7 @@ _DEFAULTS: Final = {
 """Kafka's default values for the settings that affect a controller's responses."""
 
 
-Aspects: TypeAlias = tuple[dict[str, Facts], Facts]
+type Aspects = tuple[dict[str, Facts], Facts]
 """A pair of the observed metadata by category (topics, ACLs and so on) and the dynamic configs by broker id."""
 
 

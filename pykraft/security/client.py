@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.common.java.text import is_true
 from pykraft.config.kafka_config import KafkaConfig
@@ -22,7 +22,7 @@ from pykraft.security.settings import LOGIN_FILE, SecurityError, SecuritySetting
 from pykraft.security.support import Scope, refuse_unsupported
 from pykraft.security.tls_contexts import client_context
 
-LogIn: TypeAlias = Callable[[str, str], Messages]
+type LogIn = Callable[[str, str], Messages]
 """Starts an authentication to the server with this host name and IP address."""
 
 

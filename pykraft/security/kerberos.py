@@ -14,7 +14,7 @@ import weakref
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import lru_cache, partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pykraft.common import real_time
 from pykraft.config.kafka_config import KafkaConfig
@@ -59,8 +59,6 @@ _ADVICE: Final = {
     220: _CHECK_KDC,
     224: f"add the realm to the principal, or set default_realm in krb5.conf ({KRB5_FILE})",
 }
-
-_T = TypeVar("_T")
 
 
 class ServicePrincipal(NamedTuple):
@@ -128,9 +126,9 @@ class KerberosClient:
             ) from None
         raise HandshakeError(f"{server} requires a SASL security layer: allow the quality of protection auth there")
 
-    def _call(self, function: Callable[[], _T]) -> _T:
+    def _call[T](self, function: Callable[[], T]) -> T:
         """Run a GSSAPI call in a thread. The call cannot be interrupted, so a timeout abandons the thread."""
-        result: Future[_T] = Future()
+        result: Future[T] = Future()
 
         def run() -> None:
             try:
@@ -312,7 +310,7 @@ def _server_name(server: ServicePrincipal) -> Any:
     return gssapi.Name(principal, gssapi.NameType.kerberos_principal).canonicalize(gssapi.MechType.kerberos)
 
 
-def call_gssapi(failure: str, function: Callable[..., _T], *arguments: object) -> _T:
+def call_gssapi[T](failure: str, function: Callable[..., T], *arguments: object) -> T:
     """Call the library, and turn its errors into a HandshakeError that begins with `failure` and says what to do."""
     import gssapi
 

@@ -18,7 +18,7 @@ def canonical_host(address: str) -> str | None:
     try:
         name, _ = socket.getnameinfo((address, 0), socket.NI_NAMEREQD)
         addresses = {ip_address(each[4][0]) for each in socket.getaddrinfo(name, None)}
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return None
     return name if ip_address(address) in addresses else None
 

@@ -53,7 +53,7 @@ def short_name(principal: str, rules: Iterable[str], default_realm: str) -> str 
             return None
         try:
             name = _apply(rule, parameters)
-        except (IndexError, JavaRegexError):
+        except IndexError, JavaRegexError:
             return None
         if name is not None:
             return None if "/" in name or "@" in name else name

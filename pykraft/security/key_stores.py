@@ -82,7 +82,7 @@ def load_trusted_certificates(context: ssl.SSLContext, settings: SecuritySetting
     trusted = b"".join(bytes(PemBlock("CERTIFICATE", each)) for each in trusted_certificates(settings))
     try:
         context.load_verify_locations(cadata=trusted.decode())
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         source = _source(settings, _TRUSTED, _CERTIFICATES)
         raise SecurityError(f"{source} has no readable certificates: give the certificates of your CAs") from None
     # Java trusts every certificate in the store, whether it is a root or not.
@@ -157,7 +157,7 @@ def _read_pem(settings: SecuritySettings, store: str, inline: str, kind: str) ->
     data = None if settings.is_set(inline) else settings.read_file(f"{store}.location")
     try:
         return pem_blocks(settings.get(inline) if data is None else decode(data, source, "latin-1"), kind)
-    except (ValueError, UserFileError):
+    except ValueError, UserFileError:
         raise SecurityError(f"{source} is not PEM: check the type of the store, and that no line is missing") from None
 
 
@@ -219,7 +219,7 @@ def _open_pkcs12(settings: SecuritySettings, store: str, data: bytes) -> PKCS12K
 
     try:
         return load_pkcs12(data, settings.get(f"{store}.password").encode() or None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         reason = f"{settings.key(f'{store}.password')} is wrong, or the file is neither JKS nor PKCS12"
         raise _cannot_open(settings, store, reason) from None
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from pykraft.security.sasl import Identity, LoginError, RetriableLoginError, SaslServer
 
@@ -19,7 +19,7 @@ class Mechanism(NamedTuple):
     session_ms_max: int
 
 
-Mechanisms: TypeAlias = Mapping[str, Mechanism]
+type Mechanisms = Mapping[str, Mechanism]
 
 
 class SaslServerAuthenticator:

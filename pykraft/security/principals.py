@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from pykraft.config.java_regex import JavaRegexError, compile_java, find_all
 from pykraft.security.der import split_der
@@ -36,7 +36,7 @@ _KEYWORDS: Final = {
 }
 """The keywords that RFC 2253 defines for attribute types, by object identifier."""
 
-Rule: TypeAlias = Callable[[str], "str | None"]
+type Rule = Callable[[str], "str | None"]
 """A mapping rule: returns the user name for a distinguished name, or None if it does not apply."""
 
 

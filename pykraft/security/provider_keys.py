@@ -205,5 +205,5 @@ def _verification_key(members: dict[str, Any]) -> _Key | None:
             public |= {name: base64url_encode(base64url_decode(public[name]).rjust(size, b"\0")) for name in "xy"}
         algorithms = [algorithm] if algorithm else [name for name, kind in KEY_TYPES.items() if kind == members["kty"]]
         return _Key(members, {name: jwt.PyJWK(public, name) for name in algorithms}) if algorithms else None
-    except (jwt.PyJWTError, KeyError, TypeError, ValueError):
+    except jwt.PyJWTError, KeyError, TypeError, ValueError:
         return None

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Generator, Mapping
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from pykraft.errors import PykraftError
 
 SASL_NAME: Final = r"(?:[\x01-\x2b\x2d-\x3c\x3e-\x7f]|=2C|=3D)+"
 """The pattern of a name in the messages of SCRAM and OAUTHBEARER: ASCII, with ',' and '=' escaped."""
 
-Messages: TypeAlias = Generator[bytes, bytes, None]
+type Messages = Generator[bytes, bytes]
 """The client's side of a SASL exchange: a generator that yields messages and is sent the server's responses.
 
 It raises HandshakeError for an invalid response.
@@ -51,7 +51,7 @@ class SaslServer(Protocol):
         """Return the response to the peer's next SASL message. Raises LoginError."""
 
 
-Credential: TypeAlias = tuple[bytes, bytes, bytes, int]
+type Credential = tuple[bytes, bytes, bytes, int]
 """A stored SCRAM credential: salt, StoredKey, ServerKey, iterations (RFC 5802 §3)."""
 
 

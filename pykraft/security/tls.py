@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 from contextlib import suppress
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, cast
 
 import trio
 
@@ -24,7 +24,7 @@ _SELF_SIGNED_CODE: Final = 18
 OpenSSL also reports it for a certificate that has the same subject as its trusted CA, which Java accepts.
 """
 
-TlsStream: TypeAlias = "trio.SSLStream[trio.SocketStream]"
+type TlsStream = trio.SSLStream[trio.SocketStream]
 
 
 async def accept_tls(stream: trio.SocketStream, context: ssl.SSLContext) -> TlsStream:

@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any, ParamSpec
+from typing import Any
 
 from pykraft.gate import Interceptor
 
 log = logging.getLogger(__name__)
-
-P = ParamSpec("P")
 
 
 async def run_diagnostic(name: str, task: Callable[..., Awaitable[object]], *arguments: object) -> None:
@@ -26,7 +24,7 @@ async def run_diagnostic(name: str, task: Callable[..., Awaitable[object]], *arg
         log.exception("Unexpected error in %s; the controller continues without it", name)
 
 
-def diagnostic(name: str, callback: Callable[P, object]) -> Callable[P, None]:
+def diagnostic[**P](name: str, callback: Callable[P, object]) -> Callable[P, None]:
     """Wrap a diagnostic callback so that it never raises."""
 
     def call(*arguments: P.args, **keywords: P.kwargs) -> None:

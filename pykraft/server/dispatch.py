@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
@@ -31,7 +31,6 @@ from pykraft.server.worker_threads import LARGE_REQUESTS
 from pykraft.transport import KafkaRequest
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 ERROR_MESSAGE_MAX: Final = 1_000
 _ELECTION_APIS: Final = frozenset({ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END_QUORUM_EPOCH})
@@ -104,7 +103,7 @@ async def decode_body(services: Services, frame: bytes, position: int, key: ApiK
     return await _in_thread_if_large(decode)
 
 
-async def _in_thread_if_large(run: Callable[[], T]) -> T:
+async def _in_thread_if_large[T](run: Callable[[], T]) -> T:
     """Call `run` directly if the current request is small, and otherwise in the worker thread for large requests."""
     return await LARGE_REQUESTS.run(run) if is_large_request.get() else run()
 
@@ -142,7 +141,7 @@ async def handle_decoded(
     except AuthorizerNotReadyError as error:
         rejected = _not_ready(context, error)
         code = rejected.code
-    except (BadRequestError, NoResponseError):
+    except BadRequestError, NoResponseError:
         raise
     except Exception:
         log.exception("Unexpected error handling request %s from %s", context.api_key.name, context.requester)

@@ -10,7 +10,7 @@ import queue
 import threading
 from collections.abc import Mapping
 from io import BufferedIOBase
-from typing import BinaryIO, Final, Literal, NamedTuple, Protocol, TypeAlias
+from typing import BinaryIO, Final, Literal, NamedTuple, Protocol
 
 import msgspec
 
@@ -93,7 +93,7 @@ EVENTS: Final[Mapping[str, Event]] = {
 }
 """All event types that a controller reports, by name."""
 
-EventName: TypeAlias = Literal[
+EventName = Literal[
     "ready",
     "leader",
     "no_leader",
@@ -159,7 +159,7 @@ class LineWriter:
             try:
                 self._stream.write(line)
                 self._stream.flush()
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 log.warning("nobody reads the %s any more", self._name)
                 return
 

@@ -12,7 +12,7 @@ import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 import h11
@@ -76,7 +76,7 @@ class Content:
     status: HTTPStatus = HTTPStatus.OK
 
 
-Handle: TypeAlias = Callable[[HttpRequest], Awaitable[object]]
+type Handle = Callable[[HttpRequest], Awaitable[object]]
 """Returns the response: Content, a value to encode as JSON, or None for an empty object. Raises HttpError."""
 
 

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
 from itertools import repeat
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import trio
 
@@ -34,7 +34,7 @@ SLICE_RECORDS: Final = 1_000
 It is small because a concurrent request needs a dozen turns of the event loop.
 """
 
-_Steps: TypeAlias = Generator[int]
+type _Steps = Generator[int]
 """A generator that applies records step by step, and yields the number of records in each step."""
 
 
@@ -118,7 +118,7 @@ class ImageLoader:
                     for count in steps:
                         if slices.is_full(count):
                             await trio.lowlevel.checkpoint()
-            except (OffsetOutOfRangeError, FileNotFoundError):
+            except OffsetOutOfRangeError, FileNotFoundError:
                 if self._log.latest_snapshot == snapshot:
                     raise
                 log.info("A newer snapshot has replaced the files that were being loaded.")

@@ -9,13 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.server.services import CheckBody, Handle, Handler, PlaceError, RequestContext, RequestError
-
-HandleT = TypeVar("HandleT", bound=Handle)
 
 
 def top_level_code(context: RequestContext, request: object, error: RequestError) -> Any:
@@ -43,7 +41,7 @@ def at_each(entries: str, results: str, result: Callable[..., object], *copied: 
     return place_error
 
 
-def handles(
+def handles[HandleT: Handle](
     *keys: ApiKey,
     place_error: PlaceError = top_level_code,
     check_body: CheckBody | None = None,

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import Enum, auto
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 import msgspec
 import trio
@@ -22,8 +22,6 @@ from pykraft.core.controller.heartbeats import SessionChange
 from pykraft.core.controller.result import ControllerResult, OperationContext
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
-
-T = TypeVar("T")
 
 QUEUED_OPERATIONS_MAX: Final = 10_000
 GROUP_OPERATIONS_MAX: Final = 1_000
@@ -80,7 +78,7 @@ class Scheduling(Enum):
     """
 
 
-class Task(msgspec.Struct, Generic[T], eq=False):
+class Task[T](msgspec.Struct, eq=False):
     """A queued write operation or read of the image, together with its response or error once it is done."""
 
     name: str
@@ -126,7 +124,7 @@ class Scheduler:
         self._slices_in_a_row = 0
         self.is_closed = False
 
-    async def submit(self, task: Task[T]) -> T:
+    async def submit[T](self, task: Task[T]) -> T:
         """Queue a task and return its result. Raises the task's error, or NOT_CONTROLLER after `close`."""
         try:
             await self._send.send(task)

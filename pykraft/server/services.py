@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -33,27 +33,24 @@ from pykraft.server.unsent import UnsentResponses
 if TYPE_CHECKING:
     from pykraft.security.login import SaslServerAuthenticator
 
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
-
-class Operation(Protocol[T_co]):
+class Operation[T](Protocol):
     """A controller operation: a pure function that takes the context, and returns records to write and a response."""
 
-    def __call__(self, ctx: OperationContext, /) -> ControllerResult[T_co]: ...
+    def __call__(self, ctx: OperationContext, /) -> ControllerResult[T]: ...
 
 
-class ReadImage(Protocol[T_co]):
-    def __call__(self, image: MetadataImage, /) -> T_co: ...
+class ReadImage[T](Protocol):
+    def __call__(self, image: MetadataImage, /) -> T: ...
 
 
 class MetadataWriter(Protocol):
     """The interface through which handlers read and change the cluster's metadata; see pykraft.server.writer."""
 
-    async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
+    async def read[T](self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
         """Return the result of `fn` on the committed image. Raises ApiError NOT_CONTROLLER."""
 
-    async def write(
+    async def write[T](
         self,
         op: Operation[T],
         /,
@@ -213,11 +210,11 @@ class RequestError(NamedTuple):
     message: str | None
 
 
-Handle: TypeAlias = Callable[..., Awaitable[Any]]
+type Handle = Callable[..., Awaitable[Any]]
 """An API handler: `await handle(context, request)` returns the response or raises ApiError."""
-PlaceError: TypeAlias = Callable[..., Any]
+type PlaceError = Callable[..., Any]
 """A function `(context, request, error)` that builds the response for a request-level error."""
-CheckBody: TypeAlias = Callable[..., None]
+type CheckBody = Callable[..., None]
 """`check_body(request, api_version)` raises DecodeError for a body that decodes but that Kafka refuses to parse."""
 
 

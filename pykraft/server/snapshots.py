@@ -118,7 +118,7 @@ class Snapshots:
         control_records = self._control_records(point.offset)
         try:
             file = await trio.to_thread.run_sync(self._log.begin_snapshot, point, self._now_ms(), control_records)
-        except (ValueError, OffsetOutOfRangeError):
+        except ValueError, OffsetOutOfRangeError:
             if point.offset >= self._log.start_offset:
                 raise
             return  # The leader's snapshot has replaced the log meanwhile.

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
-
-T = TypeVar("T")
 
 
 class WorkerThreads:
@@ -17,7 +15,7 @@ class WorkerThreads:
         self._total = total
         self._limiter: Final = trio.lowlevel.RunVar[trio.CapacityLimiter]("worker threads")
 
-    async def run(self, function: Callable[[], T], *, abandon_on_cancel: bool = False) -> T:
+    async def run[T](self, function: Callable[[], T], *, abandon_on_cancel: bool = False) -> T:
         """Call `function` in one of this pool's threads, like `trio.to_thread.run_sync`."""
         try:
             limiter = self._limiter.get()

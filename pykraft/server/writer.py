@@ -12,7 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from random import Random
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 import trio
 
@@ -47,9 +47,8 @@ log = logging.getLogger(__name__)
 
 GROUP_BYTES_MAX = 8 * 1024 * 1024
 
-T = TypeVar("T")
-Publisher: TypeAlias = Callable[[MetadataImage, MetadataDelta], None]
-CatchUp: TypeAlias = Callable[[MetadataImage, Callable[[], None]], Awaitable[MetadataImage]]
+type Publisher = Callable[[MetadataImage, MetadataDelta], None]
+type CatchUp = Callable[[MetadataImage, Callable[[], None]], Awaitable[MetadataImage]]
 """A function that brings the writer's image up to date with the committed log, and returns it or a new image.
 
 It gets the image, which has only committed records, and a callback that publishes the image's changes.
@@ -178,7 +177,7 @@ class Writer:
         """
         self._publishers.append(publisher)
 
-    async def write(
+    async def write[T](
         self,
         op: Operation[T],
         /,
@@ -221,7 +220,7 @@ class Writer:
             request.records += task.records
         return response
 
-    async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
+    async def read[T](self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
         """Run `fn` on the committed image, never on a state that may still be lost."""
         if scheduling is Scheduling.INLINE and self._is_settled:
             return fn(self._image)
@@ -312,7 +311,7 @@ class Writer:
             kraft_version=self._log.kraft_version,
         )
 
-    def _run_inline(self, task: Task[T], operation: Operation[T]) -> bool:
+    def _run_inline[T](self, task: Task[T], operation: Operation[T]) -> bool:
         """Try to run an operation without queueing it. Return False, with no effect, if it has to be queued."""
         if self._epoch is None:
             return False
@@ -349,13 +348,13 @@ class Writer:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "The controller is in pre-migration mode.")
         return task.inline_if is not None and task.inline_if(ctx)
 
-    async def _compute(self, task: Task[Any], run: Callable[[], T]) -> T | None:
+    async def _compute[T](self, task: Task[Any], run: Callable[[], T]) -> T | None:
         """Call the read-only `run`: in a worker thread for `Scheduling.THREAD`, else on the event loop."""
         if task.scheduling is Scheduling.THREAD:
             return await trio.to_thread.run_sync(self._guard, task, run, abandon_on_cancel=True)
         return self._guard(task, run)
 
-    def _guard(self, task: Task[Any], run: Callable[[], T]) -> T | None:
+    def _guard[T](self, task: Task[Any], run: Callable[[], T]) -> T | None:
         """Call `run`; an exception becomes the task's error, and unexpected ones are logged."""
         try:
             return run()

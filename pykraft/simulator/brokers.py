@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 from functools import partial
 from itertools import count
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import trio
 
@@ -36,8 +36,6 @@ INTERVALS_S_MAX: Final = (0.02, 1.0)
 """Upper limits for a client's random pause between two requests. One is picked at random for each pause."""
 LEVEL: Final = MetadataVersion.IBP_3_9_IV0.value
 
-T = TypeVar("T")
-
 
 class Controllers(Protocol):
     """Finds the active controller."""
@@ -46,7 +44,7 @@ class Controllers(Protocol):
         """Return a controller that believes it is the leader, if there is one."""
 
 
-async def _write(
+async def _write[T](
     controllers: Controllers, operation: Callable[[OperationContext], ControllerResult[T]], *, early: bool = False
 ) -> T | None:
     """Run a write operation on the active controller and return the response.

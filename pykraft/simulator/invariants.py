@@ -74,7 +74,7 @@ class Invariants:
     def truncates(self, node_id: int, end_offset: int) -> None:
         """Check that truncating a node's log to `end_offset` removes no committed record."""
         removed = self._disks[node_id].records[end_offset : len(self.committed)]
-        if any(map(Record.__eq__, removed, self.committed[end_offset:])):
+        if any(map(Record.__eq__, removed, self.committed[end_offset:], strict=False)):
             raise InvariantError(f"node {node_id} removes committed records from offset {end_offset} on")
 
     def commits(self, node_id: int, epoch: int, high_watermark: int, voters: Collection[int]) -> None:

@@ -6,7 +6,7 @@ import random
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from pykraft.core.raft import snapshot_requests, voter_changes
 from pykraft.core.raft.config import QuorumConfig
@@ -51,7 +51,7 @@ It only affects whether responses include endpoints, and simulated nodes have no
 
 SNAPSHOT_PIECE_BYTES: Final = 200
 
-Waits: TypeAlias = Generator[int, None, Event | None]
+type Waits = Generator[int, None, Event | None]
 """A generator that yields a process's disk waits in ms, and returns the Raft event that follows, if any."""
 
 

@@ -94,7 +94,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture
-def kraft_controller(request: pytest.FixtureRequest) -> Generator[Controller, None, None]:
+def kraft_controller(request: pytest.FixtureRequest) -> Generator[Controller]:
     """A running KRaft controller: `kraft_controller.address`, `.cluster_id`, `.node_id`."""
     _fail_unless(require_host)
     from pykraft.testing.controllers.start import controller
@@ -104,7 +104,7 @@ def kraft_controller(request: pytest.FixtureRequest) -> Generator[Controller, No
 
 
 @pytest.fixture(scope="session")
-def kraft_controller_factory() -> Generator[Callable[..., Controller], None, None]:
+def kraft_controller_factory() -> Generator[Callable[..., Controller]]:
     """A function that starts a controller with the options of `pykraft.testing.controller`.
 
     The controller runs until the end of the session, or until its `stop()`.
@@ -121,7 +121,7 @@ def kraft_controller_factory() -> Generator[Callable[..., Controller], None, Non
 
 
 @pytest.fixture
-def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None]:
+def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum]:
     """A quorum of three controllers, with the interface of `kraft_controller`, plus `.leader` and `.kill_leader()`."""
     _fail_unless(require_host)
     from pykraft.testing.controllers.quorum_handle import quorum
@@ -131,7 +131,7 @@ def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None
 
 
 @pytest.fixture
-def kraft_cluster(request: pytest.FixtureRequest) -> Generator[Cluster, None, None]:
+def kraft_cluster(request: pytest.FixtureRequest) -> Generator[Cluster]:
     """A cluster without Java for Kafka clients: `kraft_cluster.bootstrap_servers`, `.broker(id)`."""
     _fail_unless(require_host)
     from pykraft.testing.clusters.cluster_handle import cluster
@@ -141,7 +141,7 @@ def kraft_cluster(request: pytest.FixtureRequest) -> Generator[Cluster, None, No
 
 
 @pytest.fixture(scope="session")
-def kraft_cluster_factory() -> Generator[Callable[..., Cluster], None, None]:
+def kraft_cluster_factory() -> Generator[Callable[..., Cluster]]:
     """A function that starts a cluster with the arguments of `pykraft.testing.cluster`.
 
     The cluster runs until the end of the session, or until its `stop()`.
@@ -158,7 +158,7 @@ def kraft_cluster_factory() -> Generator[Callable[..., Cluster], None, None]:
 
 
 @pytest.fixture
-def kraft_replay() -> Generator[Callable[..., Replay], None, None]:
+def kraft_replay() -> Generator[Callable[..., Replay]]:
     """A function that starts a replay of a recorded log, with the arguments of `pykraft.testing.replay`.
 
     The replay runs until the end of the test.
@@ -175,7 +175,7 @@ def kraft_replay() -> Generator[Callable[..., Replay], None, None]:
 
 
 @pytest.fixture
-def simulated_brokers(request: pytest.FixtureRequest) -> Generator[StartBrokers, None, None]:
+def simulated_brokers(request: pytest.FixtureRequest) -> Generator[StartBrokers]:
     """A function that starts brokers with the arguments of `pykraft.testing.simulated_brokers`.
 
     They run until the end of the test. Without a controller among the arguments they join the test's cluster, such as
@@ -274,7 +274,7 @@ def kafka_cluster_factory(_shared_kafka: SharedKafka) -> Callable[..., KafkaClus
 
 
 @pytest.fixture
-def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[ZooKeeperNode, None, None]:
+def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[ZooKeeperNode]:
     """A running ZooKeeper; `zookeeper.address` is its connect string. Shared with other tests."""
     from pykraft.testing import real_kafka
 
@@ -283,7 +283,7 @@ def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Gen
 
 
 @pytest.fixture
-def kafka_cluster(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[KafkaCluster, None, None]:
+def kafka_cluster(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[KafkaCluster]:
     """A running Kafka cluster: `.bootstrap_servers`, `.brokers`, `.controller`.
 
     Tests share the cluster under the same conditions as for the fixture `kafka_broker`.
@@ -296,7 +296,7 @@ def kafka_cluster(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) ->
 
 
 @pytest.fixture
-def kafka_broker(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[Node, None, None]:
+def kafka_broker(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[Node]:
     """A running Kafka broker; `kafka_broker.address` is its bootstrap.servers.
 
     In a test that also has a controller or a quorum, a new broker registers there. Otherwise the broker is shared with
@@ -315,7 +315,7 @@ def kafka_broker(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> 
 @pytest.fixture
 def kafka_migration(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Generator[KafkaMigration, None, None]:
+) -> Generator[KafkaMigration]:
     """ZooKeeper and ZooKeeper-mode brokers: `.advance("dual-write")`, `.rollback()`, `.controller`, `.broker(id)`."""
     with _own_directory(tmp_path_factory, "migration") as directory:
         options = _marked(request, "kafka_migration")
@@ -326,7 +326,7 @@ def kafka_migration(
 @pytest.fixture(scope="session")
 def kafka_migration_factory(
     tmp_path_factory: pytest.TempPathFactory,
-) -> Generator[Callable[..., KafkaMigration], None, None]:
+) -> Generator[Callable[..., KafkaMigration]]:
     """A function that starts a new cluster with the options of `pykraft.testing.kafka_migration`.
 
     The cluster runs until the end of the session, or until its `stop()`. The test is skipped where Kafka cannot run.

@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import count, islice
 from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
+from typing import Any, Final, Literal, cast
 from weakref import WeakSet
 
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
@@ -32,8 +32,7 @@ from pykraft.testing.controllers.start import controller as run_controller
 from pykraft.testing.replays.recorded_broker import DEFAULT_LISTENER, RecordedBrokerSpec
 from pykraft.testing.replays.replay_handle import NO_ZOOKEEPER_MODE, Replay, broker_place, last_image
 
-T = TypeVar("T", "KafkaCluster", ZooKeeperNode)
-Start: TypeAlias = Callable[..., AbstractContextManager[T]]
+type Start[T: (KafkaCluster, ZooKeeperNode)] = Callable[..., AbstractContextManager[T]]
 START_TIMEOUT_S: Final = 120.0
 labs: Final[WeakSet[Lab]] = WeakSet()
 """The `Lab` (process manager) of each real cluster and ZooKeeper server, so a failed test can show their logs."""
@@ -258,7 +257,7 @@ class SharedKafka:
         self._shared: dict[object, KafkaCluster | ZooKeeperNode] = {}
         self._stack = ExitStack()
 
-    def get(self, start: Start[T], *, fresh: bool = False, **options: Any) -> T:
+    def get[T: (KafkaCluster, ZooKeeperNode)](self, start: Start[T], *, fresh: bool = False, **options: Any) -> T:
         """Return the shared cluster or ZooKeeper for these options, which runs until `close`.
 
         Starts a new instance on first use, if `fresh` is true, or if a test has stopped one of the shared processes.
@@ -274,7 +273,9 @@ class SharedKafka:
         return cast("T", instance)
 
     @contextmanager
-    def use(self, start: Start[T], *, fresh: bool = False, **options: Any) -> Iterator[T]:
+    def use[T: (KafkaCluster, ZooKeeperNode)](
+        self, start: Start[T], *, fresh: bool = False, **options: Any
+    ) -> Iterator[T]:
         """Use the shared instance, or with `fresh` a new one that stops at the end of the block."""
         if fresh:
             with start(self._new_directory(), **options) as started:

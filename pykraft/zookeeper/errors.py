@@ -46,7 +46,7 @@ class ZkCode(enum.IntEnum):
     THROTTLED_OP = -127
 
     @classmethod
-    def _missing_(cls, value: object) -> "ZkCode":
+    def _missing_(cls, value: object) -> ZkCode:
         return cls.SYSTEM_ERROR
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from pykraft.errors import PykraftError
 from pykraft.gate import Gate
@@ -17,9 +17,6 @@ from pykraft.zookeeper.errors import (
     ZooKeeperError,
 )
 from pykraft.zookeeper.port import Op, OpResult, ReadError, ReadRequest, ReadResult, Session, ZooKeeperPort
-
-RequestT = TypeVar("RequestT")
-AnswerT = TypeVar("AnswerT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +106,9 @@ class GatedPort:
                     unsent = NotConnectedError("an earlier transaction got no response")
         return results
 
-    async def _pass(self, request: RequestT, deliver: Callable[[RequestT], Awaitable[AnswerT]]) -> AnswerT:
+    async def _pass[RequestT, AnswerT](
+        self, request: RequestT, deliver: Callable[[RequestT], Awaitable[AnswerT]]
+    ) -> AnswerT:
         try:
             return await self._gate.pass_on(request, deliver)
         except BrokenConnectionError as fault:

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 import trio
@@ -88,8 +88,6 @@ RESTART_INTERVAL_S: Final = 1.0
 CLOSE_TIMEOUT_S: Final = 5.0
 """How long closing waits for a ZooKeeper that does not answer."""
 
-_T = TypeVar("_T")
-
 
 class ZooKeeperConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The settings for connecting to ZooKeeper, named after Kafka's `zookeeper.*` configs.
@@ -113,7 +111,7 @@ class ZooKeeperConfig(msgspec.Struct, frozen=True, kw_only=True):
 @asynccontextmanager
 async def open_zookeeper(
     config: ZooKeeperConfig, on_slow: Callable[[], None] | None = None
-) -> "AsyncIterator[KazooPort]":
+) -> AsyncIterator[KazooPort]:
     """Connect to ZooKeeper and yield the client, whose session ends with the block.
 
     `on_slow` is called if connecting takes SLOW_CONNECTION_S. Raises ConnectTimeoutError after `connection_timeout_ms`,
@@ -204,7 +202,7 @@ class KazooPort:
                         await ensure_paths(self, [self.session.chroot])
                         self._must_create_chroot = False  # A later call would create it again, inside itself.
                     break
-                except (ConnectionLossError, NotConnectedError, SessionExpiredError):
+                except ConnectionLossError, NotConnectedError, SessionExpiredError:
                     continue
                 except AuthError:
                     await trio.lowlevel.checkpoint()  # A known reason has cancelled the scope.
@@ -369,10 +367,10 @@ class KazooPort:
                     half = len(chunk) // 2
                     chunks += (chunk[half:], chunk[:half])
 
-    async def _read_in_batches(self, reads: Sequence[Request[_T]]) -> list[_T | ReadError]:
+    async def _read_in_batches[T](self, reads: Sequence[Request[T]]) -> list[T | ReadError]:
         """Send individual read requests in pipelined batches, and return their results in order."""
-        results: list[_T | ReadError] = []
-        sent: deque[ReadBatch[_T]] = deque()
+        results: list[T | ReadError] = []
+        sent: deque[ReadBatch[T]] = deque()
         for begin in range(0, len(reads), SINGLE_READS_PER_BATCH_MAX):
             if len(sent) == SINGLE_READ_BATCHES_MAX:
                 results += await sent.popleft().answer()
@@ -397,7 +395,7 @@ class KazooPort:
             self._multi_read = False
             await self.session.wait_connected(after_connection=connections)
 
-    async def _send(self, request: Request[_T], connection: int | None = None) -> Request[_T]:
+    async def _send[T](self, request: Request[T], connection: int | None = None) -> Request[T]:
         """Send a request on the current connection.
 
         Raises NotConnectedError if nothing was sent, as when `connection` is given and is not the current one's number.

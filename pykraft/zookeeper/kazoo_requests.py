@@ -5,7 +5,7 @@ then calls `set` or `set_exception`. Only `pykraft.zookeeper.kazoo_port` uses th
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 
@@ -20,10 +20,8 @@ from pykraft.zookeeper.errors import (
 )
 from pykraft.zookeeper.port import GetData, ReadError, ReadRequest
 
-_T = TypeVar("_T")
 
-
-class Request(Generic[_T]):
+class Request[T]:
     """A request to ZooKeeper and its response.
 
     `connection` is the sequence number of the connection it was sent on. `KazooPort` sets `settled` once the request
@@ -32,10 +30,10 @@ class Request(Generic[_T]):
 
     __slots__ = ("_body", "_decode", "_deliver", "connection", "done", "error", "settled", "type", "value")
 
-    def __init__(self, kind: int, body: bytes, decode: Callable[[bytes, int], _T]) -> None:
+    def __init__(self, kind: int, body: bytes, decode: Callable[[bytes, int], T]) -> None:
         self.type = kind
         self.done = trio.Event()
-        self.value: _T | None = None
+        self.value: T | None = None
         self.error: Exception | None = None
         self.connection = 0
         self.settled = False
@@ -43,12 +41,12 @@ class Request(Generic[_T]):
         self._decode = decode
         self._deliver: Callable[[Request[Any], Any, Exception | None], None] | None = None
 
-    def prepare(self, deliver: "Callable[[Request[Any], Any, Exception | None], None]", connection: int) -> None:
+    def prepare(self, deliver: Callable[[Request[Any], Any, Exception | None], None], connection: int) -> None:
         """Set the callback for the response, and the number of the connection that the request is sent on."""
         self._deliver = deliver
         self.connection = connection
 
-    def parts(self) -> "Sequence[Request[Any]]":
+    def parts(self) -> Sequence[Request[Any]]:
         """Return the individual requests to put into kazoo's queue: by default, just this one."""
         return (self,)
 
@@ -58,10 +56,10 @@ class Request(Generic[_T]):
     def serialize(self) -> bytes:
         return self._body
 
-    def deserialize(self, body: bytes, offset: int) -> _T:
+    def deserialize(self, body: bytes, offset: int) -> T:
         return self._decode(body, offset)
 
-    def set(self, value: _T) -> None:
+    def set(self, value: T) -> None:
         if self._deliver is not None:
             self._deliver(self, value, None)
 
@@ -69,7 +67,7 @@ class Request(Generic[_T]):
         if self._deliver is not None:
             self._deliver(self, None, error)
 
-    async def answer(self) -> _T:
+    async def answer(self) -> T:
         """Return the decoded response, or raise the request's error."""
         await self.done.wait()
         if self.error is not None:
@@ -77,7 +75,7 @@ class Request(Generic[_T]):
         return self.value  # type: ignore[return-value]  # a settled request has a value or an error
 
 
-class ReadBatch(Request[list[_T | ReadError]]):
+class ReadBatch[T](Request[list[T | ReadError]]):
     """Several single reads that are sent together, and whose results are handed to trio all at once.
 
     Waking trio's thread for each result would cost more than the reads.
@@ -85,12 +83,12 @@ class ReadBatch(Request[list[_T | ReadError]]):
 
     __slots__ = ("_reads", "_results")
 
-    def __init__(self, reads: Sequence[Request[_T]]) -> None:
+    def __init__(self, reads: Sequence[Request[T]]) -> None:
         super().__init__(reads[0].type, b"", lambda _body, _offset: [])
         self._reads = reads
-        self._results: dict[Request[Any], _T | ReadError] = {}
+        self._results: dict[Request[Any], T | ReadError] = {}
 
-    def prepare(self, deliver: "Callable[[Request[Any], Any, Exception | None], None]", connection: int) -> None:
+    def prepare(self, deliver: Callable[[Request[Any], Any, Exception | None], None], connection: int) -> None:
         super().prepare(deliver, connection)
         for read in self._reads:
             read.prepare(self._collect, connection)

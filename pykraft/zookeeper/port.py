@@ -224,7 +224,7 @@ class Session:
         await trio.lowlevel.checkpoint()
         return self._status
 
-    def changes(self) -> "SessionChanges":
+    def changes(self) -> SessionChanges:
         """Iterate over the present status and each later one, until CLOSED.
 
         A slow consumer sees the newest status only, never a queue of old ones.

@@ -10,7 +10,7 @@ Sources: core kafka.zk.ZkData, server-common ProducerIdsBlock.
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -18,7 +18,6 @@ from pykraft.common import documents
 from pykraft.errors import PykraftError
 from pykraft.zookeeper import paths
 
-_T = TypeVar("_T")
 encode_json: Final = msgspec.json.Encoder().encode
 """Compact JSON of structs and mappings."""
 
@@ -46,7 +45,7 @@ INT64_MAX: Final = 2**63 - 1
 _RESTORE: Final = "correct it or restore it from a ZooKeeper backup, then try again"
 
 
-def decode_json(decoder: msgspec.json.Decoder[_T], path: str, data: bytes | None, remedy: str = _RESTORE) -> _T:
+def decode_json[T](decoder: msgspec.json.Decoder[T], path: str, data: bytes | None, remedy: str = _RESTORE) -> T:
     """Decode the data of the znode at `path`. Raises ZnodeError with `remedy`."""
     if not data:
         raise ZnodeError(path, "is empty where JSON was expected", remedy)

@@ -203,7 +203,7 @@ class Target:
     def _is_whole(self, broker_id):
         try:
             response = self.send(broker_id, MetadataRequestData(topics=None), 12)
-        except (OSError, PykraftError, ProtocolError):
+        except OSError, PykraftError, ProtocolError:
             return False
         partitions = [each for topic in response.topics for each in topic.partitions]
         in_sync = all(len(each.isr_nodes) == len(each.replica_nodes) and each.leader_id >= 0 for each in partitions)

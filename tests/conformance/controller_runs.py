@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import replace
 from functools import cache, partial
 from itertools import count
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import pytest
 import trio
@@ -30,8 +30,8 @@ from tests.conformance.relay import keeps_open
 from tests.support.profile import NIGHTLY
 from tests.support.waiting import until
 
-Controllers: TypeAlias = Callable[[Release, Case[Controller]], Sequence[pykraft.testing.Controller]]
-Versions: TypeAlias = Mapping[int, tuple[int, int]]
+type Controllers = Callable[[Release, Case[Controller]], Sequence[pykraft.testing.Controller]]
+type Versions = Mapping[int, tuple[int, int]]
 CASES: Final = [
     case for group in groups() if group.id != "C-GEN" for case in group if case.needs is not Option.ZOOKEEPER
 ]

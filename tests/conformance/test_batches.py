@@ -56,6 +56,6 @@ def test_a_randomly_damaged_batch_raises_no_unexpected_exception():
         data[CRC_START - 4 : CRC_START] = batch_crc(bytes(data), 0, len(data)).to_bytes(4)
         try:
             read(bytes(data))
-        except (CorruptBatchError, SkippedError):
+        except CorruptBatchError, SkippedError:
             corrupt += 1
     assert 0 < corrupt < 2000

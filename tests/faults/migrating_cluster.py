@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count, product
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import uuid4
 
 import pykraft.testing
@@ -33,8 +33,6 @@ POLL_S: Final = 0.01
 REQUEST_TIMEOUT_S: Final = 10.0
 COPIED: Final = frozenset({"old", "grown"})
 """The topics that the migration copies from ZooKeeper."""
-
-ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 def fake_zookeeper() -> FakeZooKeeper:
@@ -79,7 +77,9 @@ class MigratingCluster:
         )
         self._send_request(request, 4, BrokerRegistrationResponseData)
 
-    def _send_request(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT | None:
+    def _send_request[ResponseT: Message](
+        self, request: Message, version: int, response: type[ResponseT]
+    ) -> ResponseT | None:
         """Send a request and return its response, or None if the connection is lost."""
         host, _, port = self.c.address.rpartition(":")
         try:

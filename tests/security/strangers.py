@@ -68,7 +68,7 @@ async def _served_apis(port: int, directory: Path, protocol: str) -> str:
             async with await open_stream(HOST, port, security) as stream:
                 await Client(stream).ask(request, version)
             found.add(name)
-        except (EOFError, FrameError, OSError, trio.BrokenResourceError):
+        except EOFError, FrameError, OSError, trio.BrokenResourceError:
             pass
     return "all" if found == ASKED.keys() else ", ".join(f"`{name}`" for name in sorted(found)) or "nothing"
 

@@ -163,7 +163,7 @@ async def is_accepted(node: Node) -> bool:
     async with connected(node) as another:
         try:
             await another.ask(ApiVersionsRequestData(), 0)
-        except (EOFError, trio.BrokenResourceError):
+        except EOFError, trio.BrokenResourceError:
             return False
         return True
 
@@ -228,7 +228,7 @@ async def until_accepted(node: Node) -> Client:
         client = await Client.open(node)
         try:
             await client.ask(ApiVersionsRequestData(), 0)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             await client.stream.aclose()
         else:
             return client

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 import trio
@@ -21,8 +21,8 @@ from pykraft.server.http import (
 )
 
 LOCAL = "Host: localhost:1\r\n"
-Stream: TypeAlias = trio.StapledStream[Any, Any]
-Connect: TypeAlias = Callable[[], Stream]
+type Stream = trio.StapledStream[Any, Any]
+type Connect = Callable[[], Stream]
 
 
 @pytest.fixture

@@ -55,7 +55,7 @@ async def create_until_gone(running: Running, prefix: str, acknowledged: list[st
                 if len(acknowledged) == kill_at:
                     running.process.kill()
                 number += 1
-    except (EOFError, trio.BrokenResourceError):
+    except EOFError, trio.BrokenResourceError:
         return
 
 

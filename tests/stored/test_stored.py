@@ -89,7 +89,7 @@ def includes(new, old):
     if isinstance(old, dict):
         return isinstance(new, dict) and all(key in new and includes(new[key], old[key]) for key in old)
     if isinstance(old, list):
-        return isinstance(new, list) and len(new) == len(old) and all(map(includes, new, old))
+        return isinstance(new, list) and len(new) == len(old) and all(map(includes, new, old, strict=True))
     return new == old
 
 

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
-
-T = TypeVar("T")
 
 POLL_S: Final = 0.1
 
 
-def until(
+def until[T](
     condition: Callable[[], T],
     what: str,
     why: Callable[[], str] = str,

@@ -34,12 +34,5 @@ def newest():
 @pytest.mark.parametrize("platform", PLATFORMS)
 def test_every_dependency_has_a_wheel(newest, platform, tmp_path):
     tags = [f"--platform={each}" for each in PLATFORMS[platform]]
-    pip(
-        "download",
-        "--no-deps",
-        "--only-binary=:all:",
-        f"--dest={tmp_path}",
-        *tags,
-        *newest
-    )
+    pip("download", "--no-deps", "--only-binary=:all:", f"--dest={tmp_path}", *tags, *newest)
     assert len(list(tmp_path.glob("*.whl"))) == len(newest)

@@ -82,7 +82,7 @@ class FakeHarness:
 class RealHarness:
     name = "real"
 
-    def __init__(self, node: "Node | ListeningFake", chroot: str) -> None:
+    def __init__(self, node: Node | ListeningFake, chroot: str) -> None:
         self._node = node
         self._chroot = chroot
 

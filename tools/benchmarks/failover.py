@@ -38,7 +38,7 @@ def commits(port: int, value: int) -> bool:
     try:
         with BlockingConnection(HOST, port, "bench", ANSWER_TIMEOUT_S) as connection:
             response = connection.ask(request, 1, IncrementalAlterConfigsResponseData)
-    except (OSError, ProtocolError, FrameError):
+    except OSError, ProtocolError, FrameError:
         return False
     return not response.responses[0].error_code
 

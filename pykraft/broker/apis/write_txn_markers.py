@@ -6,7 +6,6 @@ Needs ALTER or CLUSTER_ACTION on the cluster. Source: KafkaApis.handleWriteTxnMa
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeAlias
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
@@ -24,7 +23,7 @@ from pykraft.protocol.messages import write_txn_markers_response as m
 from pykraft.protocol.messages.write_txn_markers_request import WritableTxnMarker, WriteTxnMarkersRequestData
 from pykraft.server.services import RequestError
 
-_Codes: TypeAlias = dict[PartitionName, ErrorCode]
+type _Codes = dict[PartitionName, ErrorCode]
 
 
 def _names(marker: WritableTxnMarker) -> list[PartitionName]:

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import struct
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from pykraft.common.java.hashes import INT_MIN, hash_code
 from pykraft.protocol.message import Message
 
-MessageT = TypeVar("MessageT", bound=Message)
-
-KeyAndValue: TypeAlias = tuple[bytes | None, bytes | None]
+type KeyAndValue = tuple[bytes | None, bytes | None]
 """An encoded record; one without a value deletes its key."""
 
 _VERSION: Final = struct.Struct(">h")
@@ -33,6 +31,6 @@ def version_of(data: bytes) -> int:
     return version
 
 
-def decode_versioned(kind: type[MessageT], data: bytes) -> MessageT:
+def decode_versioned[MessageT: Message](kind: type[MessageT], data: bytes) -> MessageT:
     """Decode a version-prefixed key or value. It is trusted, since clients cannot write to a coordinator's topic."""
     return kind.decode(data[_VERSION.size :], version_of(data))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.coordinator.records import partition_for
@@ -19,10 +19,7 @@ class Unloadable(Protocol):
         """Fail the pending requests, so that their clients look for the new coordinator."""
 
 
-ShardT = TypeVar("ShardT", bound=Unloadable)
-
-
-class CoordinatorRuntime(Generic[ShardT]):
+class CoordinatorRuntime[ShardT: Unloadable]:
     """Loads and unloads a coordinator's shards as the broker gains and loses leadership of their partitions.
 
     `load` builds a shard from the records of its partition. It is synchronous, so clients never see a load in progress.

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, StrEnum, auto
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.broker.groups.members import (
     CONSUMER_PROTOCOL_TYPE,
@@ -127,7 +127,7 @@ class Store(NamedTuple):
     on_stored: Callable[[ErrorCode, float], None] | None
 
 
-Effect: TypeAlias = Respond | Store
+type Effect = Respond | Store
 
 
 def join_error(error: ErrorCode, member_id: str = "") -> JoinGroupResponseData:

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Generic, TypeVar
-
-GroupT = TypeVar("GroupT")
 
 
-class History(Generic[GroupT]):
+class History[GroupT]:
     """Keeps the previous states of groups until their changes are replicated.
 
     Kafka 4's coordinator serves reads as of the high watermark. A state of None means that the group did not exist.

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 
-PartitionName: TypeAlias = tuple[str, int]
+type PartitionName = tuple[str, int]
 """A topic's name and the index of one of its partitions."""
 
 NO_PRODUCER: Final = -1

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.broker.coordinator.records import KeyAndValue, decode_versioned, encode_versioned, version_of
 from pykraft.protocol.message import Message
@@ -39,7 +39,7 @@ class GroupRecord(NamedTuple):
     value: GroupMetadataValue | None
 
 
-Record: TypeAlias = OffsetRecord | GroupRecord
+type Record = OffsetRecord | GroupRecord
 
 
 def encode_record(record: Record) -> KeyAndValue:

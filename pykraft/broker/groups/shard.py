@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, cast
 
 import trio
 
@@ -36,7 +36,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.group_metadata_key import GroupMetadataKey
 from pykraft.protocol.messages.group_metadata_value import GroupMetadataValue
 
-AnyGroup: TypeAlias = "Group | ConsumerGroup"
+type AnyGroup = Group | ConsumerGroup
 
 EXPIRY_RETRY_S: Final = 0.5
 """The delay before retrying to remove an expired consumer group member after a failed write."""

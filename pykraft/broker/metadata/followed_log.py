@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from pykraft.client.metadata_log import replay_snapshot
 from pykraft.core.image.delta import MetadataDelta
@@ -27,8 +27,7 @@ from pykraft.protocol.records.abort_transaction_record import AbortTransactionRe
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 
-T = TypeVar("T")
-Subscriber: TypeAlias = Callable[[MetadataImage, MetadataDelta | None], None]
+type Subscriber = Callable[[MetadataImage, MetadataDelta | None], None]
 """Called with the image and its change; the change is None after a snapshot has replaced the image."""
 
 _KEY_AT: Final = 1
@@ -101,7 +100,7 @@ class FollowedLog:
             self._transaction = None  # Its end is in the snapshot.
         self.end_offset, self.last_epoch = end_offset, epoch
 
-    def read(self, fn: Callable[[MetadataImage], T]) -> T:
+    def read[T](self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the image of all committed records, and return its result.
 
         Raises ReplayError and ProtocolError for records that cannot be replayed.

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.core.migration.propagator import ControlRequest
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState
 from pykraft.protocol.uuids import Uuid
 
-PartitionName: TypeAlias = tuple[str, int]
+type PartitionName = tuple[str, int]
 UNKNOWN_BROKER_EPOCH: Final = -1
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from pykraft.broker.state import BrokerState
 
@@ -22,4 +22,4 @@ class Exchange(NamedTuple):
     was_abandoned: bool
 
 
-Observer: TypeAlias = Callable[[Exchange], None]
+type Observer = Callable[[Exchange], None]

@@ -135,7 +135,7 @@ class Dispatcher:
             injected = context.injected
             cause = injected.as_error() if injected is not None and injected.topic is None else error
             response = self._reject(context, body, RequestError(cause.code, cause.message))
-        except (NoResponseError, OneWayRequestError):
+        except NoResponseError, OneWayRequestError:
             raise
         except Exception:
             log.exception("Broker %d: unexpected error in %s", services.broker.broker_id, api_name(key))

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 from msgspec.structs import replace
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from pykraft.broker.network.dispatch import Dispatcher
     from pykraft.server.network.listener_security import ListenerSecurity
 
-Handler: TypeAlias = Callable[[Any, int], Awaitable[Message]]
+type Handler = Callable[[Any, int], Awaitable[Message]]
 """Called with a request and its version; returns the response."""
 
 _KEYS: Final = {each.value: each for each in ApiKey}

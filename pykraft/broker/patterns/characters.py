@@ -6,9 +6,9 @@ import unicodedata
 from collections.abc import Callable, Collection
 from functools import cache
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
-CharacterSet: TypeAlias = Callable[[str], bool]
+type CharacterSet = Callable[[str], bool]
 
 POSIX: Final = {
     "alnum": "09AZaz",

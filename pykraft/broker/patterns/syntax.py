@@ -10,7 +10,7 @@ import sys
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import lru_cache
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NoReturn
 
 from pykraft.broker.patterns.characters import (
     PERL,
@@ -46,7 +46,7 @@ class Anchor(Enum):
     NO_WORD_BOUNDARY = auto()
 
 
-Program: TypeAlias = list[CharacterSet | Anchor | tuple[int, ...]]
+type Program = list[CharacterSet | Anchor | tuple[int, ...]]
 """A compiled pattern.
 
 An instruction consumes a character, checks an anchor, or branches to relative positions; reaching the end means a

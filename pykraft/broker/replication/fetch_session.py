@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from copy import copy
 from itertools import count
 from operator import attrgetter
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.broker.replication.partition import Presence
 from pykraft.broker.replication.partition_read import Fetcher, PartitionRead
@@ -20,8 +20,8 @@ from pykraft.protocol.messages import fetch_response as m
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.uuids import Uuid
 
-_Key: TypeAlias = tuple[str, Uuid, int]
-Result: TypeAlias = tuple[PartitionRead, m.PartitionData]
+type _Key = tuple[str, Uuid, int]
+type Result = tuple[PartitionRead, m.PartitionData]
 
 _LISTINGS_KEPT_MIN: Final = 100
 _EMPTY_RESPONSE_BYTES: Final = 16

@@ -18,7 +18,7 @@ from pykraft.common.address import HostPort
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.message import Message
 from pykraft.security.tls import connect_tls
-from pykraft.transport import Connection, ResponseT, log_in, next_login_s, open_stream
+from pykraft.transport import Connection, log_in, next_login_s, open_stream
 
 if TYPE_CHECKING:
     import ssl
@@ -70,7 +70,9 @@ class PeerConnection:
         self.ask = connection.ask if self._sasl is None else self._send_authenticated
         """Sends a request without a timeout."""
 
-    async def _send_authenticated(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
+    async def _send_authenticated[ResponseT: Message](
+        self, request: Message, version: int, response: type[ResponseT]
+    ) -> ResponseT:
         """Send a request, first authenticating with SASL if there is no session yet or it is about to expire."""
         assert self._sasl is not None
         if (now_s := trio.current_time()) >= self._log_in_at_s:

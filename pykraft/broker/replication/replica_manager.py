@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -36,7 +36,7 @@ RESERVED_BYTES: Final = 64 * 1024 * 1024
 AFTER_APPEND: Final = (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ErrorCode.REQUEST_TIMED_OUT)
 """The Produce errors that Kafka returns even though the leader has already appended the batch."""
 
-LeadershipWatcher: TypeAlias = Callable[[str, int, int | None], None]
+type LeadershipWatcher = Callable[[str, int, int | None], None]
 """Called with a topic, a partition, and the epoch in which the broker now leads it, or None if it no longer does."""
 
 

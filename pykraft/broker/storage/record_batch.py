@@ -237,7 +237,7 @@ def summarize(records: bytes, count: int) -> Summary | None:  # noqa: C901 - cal
             at = _after_headers(records, at) if records[at] else at + 1
             if at != end or offset != expected:
                 return None
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
     return Summary(earliest, latest, lacks_keys) if at == len(records) else None
 

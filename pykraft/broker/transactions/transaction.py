@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, IntEnum, auto
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -16,8 +16,8 @@ from pykraft.broker.storage.producer_state import EPOCH_MAX
 from pykraft.core.controller.errors import ApiError, default_error
 from pykraft.protocol.errors import ErrorCode
 
-PartitionName: TypeAlias = tuple[str, int]
-NextProducerId: TypeAlias = Callable[[], int]
+type PartitionName = tuple[str, int]
+type NextProducerId = Callable[[], int]
 """Returns an unused producer id. Raises ApiError."""
 
 VERSION_2: Final = 2

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 import trio
 
@@ -23,8 +22,6 @@ from pykraft.conformance.broker.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S
 from pykraft.conformance.case import Group
 from pykraft.conformance.suite import Output, run_suite
 from pykraft.conformance.zk_broker.target import ZkBroker
-
-B = TypeVar("B", bound=Broker)
 
 
 def add_broker(parser: argparse.ArgumentParser) -> None:
@@ -66,7 +63,7 @@ async def _test_broker(options: argparse.Namespace, results: Output) -> int:
     return await _run(options, results, Broker, broker.groups(), [])
 
 
-async def _run(
+async def _run[B: Broker](
     options: argparse.Namespace, results: Output, kind: type[B], groups: Sequence[Group[B]], mode: list[str]
 ) -> int:
     selected = selection(options, groups)

@@ -18,7 +18,7 @@ from pykraft.cli.shared.common import CANNOT_RUN, UsageError, in_trio, json_opti
 from pykraft.cli.shared.termination import ending_on_request
 from pykraft.conformance.case import Group, Option
 from pykraft.conformance.known import KnownFailures
-from pykraft.conformance.runner import Selection, T
+from pykraft.conformance.runner import Selection, Target
 from pykraft.conformance.suite import Output
 from pykraft.conformance.terminal import Line
 from pykraft.core.controller.releases import Release
@@ -95,7 +95,7 @@ def seconds(text: str) -> float:
     return value
 
 
-def selection(options: argparse.Namespace, groups: Sequence[Group[T]]) -> Selection:
+def selection[T: Target](options: argparse.Namespace, groups: Sequence[Group[T]]) -> Selection:
     """Return the selected cases. Raises SelectionError and UnknownMetadataVersionError."""
     selected = Selection(
         run=options.case,

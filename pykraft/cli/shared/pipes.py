@@ -15,12 +15,12 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import wraps
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.cli.shared.common import DONE
 from pykraft.common.terminal import needing_a_reader
 
-Command: TypeAlias = Callable[[argparse.Namespace], int]
+type Command = Callable[[argparse.Namespace], int]
 
 _OUTPUT_DESCRIPTORS: Final = (1, 2)
 _CHUNK_BYTES: Final = 65_536

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import trio
 
@@ -38,7 +38,7 @@ SILENCE_POLLS: Final = 20
 They span several of the broker's fetch waits and backoffs. Unlike seconds, they do not pass while the machine stalls.
 """
 
-Check: TypeAlias = Callable[[Topic], Awaitable[None]]
+type Check = Callable[[Topic], Awaitable[None]]
 """Raises FailedError unless the broker fulfils a duty for a partition."""
 
 

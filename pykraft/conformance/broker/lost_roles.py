@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import StrEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.conformance.broker import duties
 from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
@@ -59,7 +59,7 @@ have the same layout. A case with a wider subject, such as B-APP-02, checks its 
 retries of AssignReplicasToDirs, which need a broker with several log directories.
 """
 
-Causes: TypeAlias = Mapping[Loss, Callable[[Sequence[Topic]], Awaitable[None]]]
+type Causes = Mapping[Loss, Callable[[Sequence[Topic]], Awaitable[None]]]
 """The function that inflicts each loss on the partitions of one topic."""
 
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, Final, Literal, NamedTuple, Self, TypeVar
+from typing import Any, ClassVar, Final, Literal, NamedTuple, Self
 
 import trio
 
@@ -53,8 +53,6 @@ RETRIES: Final = 6
 SASL_LISTENER: Final = "SASL"
 FAILED_STARTS_MAX: Final = 3
 POLL_INTERVAL_S: Final = 0.01
-
-T = TypeVar("T")
 
 
 class BrokerStage(IntEnum):
@@ -287,7 +285,7 @@ class Broker:
     def _last_registration(self) -> Request | None:
         return next(self.requests.newest("BrokerRegistration"), None)
 
-    async def _take_step(
+    async def _take_step[T](
         self, goal: Step, found: Callable[[], T | None], expected: str, within_s: float | None = None
     ) -> T:
         """Wait for a step of the start like `until`, unless the broker is stuck. Raises FailedError."""
@@ -666,7 +664,7 @@ class Broker:
             requests.append(await self.next("BrokerHeartbeat", requests[-1]))
         return requests[1:]
 
-    async def until(self, found: Callable[[], T | None], expected: str, within_s: float | None = None) -> T:
+    async def until[T](self, found: Callable[[], T | None], expected: str, within_s: float | None = None) -> T:
         """Poll `found` until it is not None. Raises FailedError at the timeout, or when the broker exits by itself."""
         within_s = self.settings.timeout_s if within_s is None else within_s
 
@@ -686,7 +684,7 @@ class Broker:
             raise failure
         return result
 
-    async def eventually(self, check: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
+    async def eventually[T](self, check: Callable[[], Awaitable[T]], within_s: float | None = None) -> T:
         """Repeat `check` until it no longer raises FailedError. Raises its last FailedError at the timeout."""
 
         async def probe() -> T | FailedError:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, count, groupby
 from operator import attrgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import structs
 
@@ -56,7 +56,7 @@ _METADATA_SINCE: Final = 10
 _METADATA_WITHOUT_CREATION_SINCE: Final = 4
 _numbers = count(1)
 
-Layout: TypeAlias = Sequence[Sequence[int]]
+type Layout = Sequence[Sequence[int]]
 """The replicas of each partition of a topic."""
 
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from functools import partial
 from itertools import cycle, product
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -64,7 +64,7 @@ SCRAM_SHA_256: Final = 1
 SCRAM_ITERATIONS: Final = 4096
 LIST_KEY: Final = "leader.replication.throttled.replicas"
 SCRAM_SHA_512: Final = 2
-Edit: TypeAlias = tuple[str, int, str | None]
+type Edit = tuple[str, int, str | None]
 """The key, ConfigOperation and value of one change."""
 BROKER_CONFIGS: Final = {"log.cleaner.backoff.ms": "20000", "log.retention.bytes": "123456789"}
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import TypeAlias
 from weakref import WeakKeyDictionary
 
 import trio
@@ -14,9 +13,9 @@ from pykraft.conformance.case import FailedError, SkippedError, collected_omissi
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.wire import Sent
 
-Failures: TypeAlias = Mapping[str, FailedError | SkippedError | None]
+type Failures = Mapping[str, FailedError | SkippedError | None]
 """The failure of each check of the scenario, or None where the check passed."""
-Omissions: TypeAlias = defaultdict[str, list[tuple[str, Exception]]]
+type Omissions = defaultdict[str, list[tuple[str, Exception]]]
 """For each check, the optional set-up steps that were left out, each with its error."""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pykraft.conformance.case import FailedError, expect, expect_equal, fields_differ, if_possible, require, setting_up
 from pykraft.conformance.controller.brokers import Broker
@@ -38,8 +38,6 @@ from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestD
 from pykraft.protocol.messages.elect_leaders_response import ElectLeadersResponseData, PartitionResult
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_to_text
-
-S = TypeVar("S", bound=AnyStruct)
 
 BROKER_EPOCHS_SINCE_VERSION: Final = 3
 """The first version of AlterPartition with NewIsrWithEpochs (KIP-903)."""
@@ -239,7 +237,7 @@ class Partition:
             return {}
         return {str(place): image.partition(place.topic_id, place.partition) for place in self.neighbours}
 
-    def result(self, results: Mapping[tuple[str, int], S], *fields: str) -> S:
+    def result[S: AnyStruct](self, results: Mapping[tuple[str, int], S], *fields: str) -> S:
         """Return this partition's entry among the per-partition results of a response.
 
         Raises FailedError unless the other partitions of the request (`twins`) have the same error code and `fields`.

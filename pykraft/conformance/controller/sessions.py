@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -249,7 +249,7 @@ async def _serves(
         require(not is_fenced, "broker with heartbeats", "no fencing in the metadata log", "fencing")
 
 
-Scenario: TypeAlias = Callable[[Controller, Broker, float], Awaitable[None]]
+type Scenario = Callable[[Controller, Broker, float], Awaitable[None]]
 SCENARIOS: Final[Mapping[str, Sequence[Scenario]]] = {
     "restarts": (_restarts, partial(_restarts, want_shut_down=True)),
     "stops heartbeats": (_stops, _stops, partial(_stops, want_shut_down=True), _only_fetches, _outage),

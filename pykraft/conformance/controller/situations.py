@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TypeAlias
 
 from pykraft.conformance.case import above, expect, expect_equal, if_possible, one_of, require, setting_up
 from pykraft.conformance.controller.brokers import Broker
@@ -20,7 +19,7 @@ from pykraft.core.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 
-States: TypeAlias = dict[TopicPartition, PartitionRegistration]
+States = dict[TopicPartition, PartitionRegistration]
 
 
 async def begin_shutdown(controller: Controller, broker: Broker) -> None:

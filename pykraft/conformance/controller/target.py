@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -63,8 +63,7 @@ from pykraft.protocol.uuids import Uuid
 from pykraft.security.client import ClientSecurity
 from pykraft.zookeeper.port import ZooKeeperPort
 
-T = TypeVar("T")
-Send: TypeAlias = Callable[..., Awaitable[Any]]
+type Send = Callable[..., Awaitable[Any]]
 """A function that sends a request, by default in the version under test. It raises FailedError and SkippedError."""
 
 RESPONSE_TIMEOUT_S: Final = 5.0
@@ -425,7 +424,7 @@ class Controller:
             tasks.append(partial(self._send_on, await self._connect_to_route(address), request, version))
         return await concurrently(*tasks)
 
-    async def repeat(self, send: Callable[[], Awaitable[T]], until: Callable[[T], bool]) -> T:
+    async def repeat[T](self, send: Callable[[], Awaitable[T]], until: Callable[[T], bool]) -> T:
         """Call `send` until `until` accepts the result or the response timeout passes; return the last result."""
         return await async_poll(send, self.settings.timeout_s, until=until, interval_s=RETRY_S)
 
@@ -455,7 +454,7 @@ class Controller:
         await self.follow_leader()
         return True
 
-    async def across_elections(self, action: Callable[[], Awaitable[T]]) -> T:
+    async def across_elections[T](self, action: Callable[[], Awaitable[T]]) -> T:
         """Run an action. If it fails, wait for an active controller and try again, and again after each election.
 
         Raises FailedError if no controller is active in time, and otherwise the action's last error.
@@ -463,7 +462,7 @@ class Controller:
         for attempt in range(ELECTIONS_MAX):
             try:
                 return await action()
-            except (FailedError, NodeRequestError, OSError):
+            except FailedError, NodeRequestError, OSError:
                 if attempt == 0:
                     await self.follow_leader()
                 elif not await self.follow_election():

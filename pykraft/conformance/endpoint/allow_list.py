@@ -200,7 +200,7 @@ def _is_well_formed(batch: bytes | None) -> bool:
         return False
     try:
         offsets = [each.offset for each in decode_records(batch)]
-    except (PykraftError, ValueError):
+    except PykraftError, ValueError:
         return False
     is_counted = 0 < len(offsets) == header.last_offset_delta + 1 and offsets == list(range(len(offsets)))
     return is_counted and with_crc(header, batch[HEADER_SIZE:]) == batch

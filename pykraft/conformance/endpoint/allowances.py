@@ -6,14 +6,14 @@ A rule is called with each struct of a response as a dictionary, innermost first
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValues
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
 MAX_TIMESTAMP: Final = -3
-Compared: TypeAlias = FieldValues
+type Compared = FieldValues
 
 
 class ComparisonContext(NamedTuple):

@@ -37,7 +37,7 @@ def clean_up(client: Client) -> set[str]:
         try:
             if not remove(client):
                 left.add(kind)
-        except (UnreachableError, RefusedError):
+        except UnreachableError, RefusedError:
             left.add(kind)
     client.close()
     return left

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import TRANSACTIONS_V2_SINCE
@@ -23,7 +23,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 K = ApiKey
-_Partitions: TypeAlias = frozenset[tuple[bytes, int]]
+type _Partitions = frozenset[tuple[bytes, int]]
 """Partitions as their topic id and their index."""
 _LEAVING: Final = -1
 _RESTARTING: Final = -2

@@ -112,7 +112,7 @@ class Investigation:
 
     def _evidence(self, steps: Sequence[SentRequest], *, is_patient: bool = False) -> Evidence | None:
         episode = self._recorded(steps, None, is_patient=is_patient)
-        if episode is None or not all(map(_has_no_new_error, steps, episode.steps)):
+        if episode is None or not all(map(_has_no_new_error, steps, episode.steps, strict=False)):
             return None
         with self._clusters.client(self._clusters.target.endpoint, episode.prefix) as client:
             if is_patient:
@@ -140,7 +140,7 @@ class Investigation:
 
         fitting = [fitted(each) for each in steps]
         episode = self._recorded(fitting, release, is_patient=True)
-        if episode is None or not all(map(_has_no_new_error, steps[:-1], episode.steps)):
+        if episode is None or not all(map(_has_no_new_error, steps[:-1], episode.steps, strict=False)):
             return False
         with self._clusters.client(target, episode.prefix) as client:
             sequence = list(Playback(episode, client, 0, _PAUSE_S))

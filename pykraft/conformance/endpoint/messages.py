@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from pykraft.faults.fields import Fields
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.layout import Field, layout
 from pykraft.protocol.message import AnyStruct, Message, Struct
 
-FieldValue: TypeAlias = Any
+type FieldValue = Any
 """The value of a field of any message. Its type is known only to the message's schema."""
-FieldValues: TypeAlias = dict[str, FieldValue]
+type FieldValues = dict[str, FieldValue]
 """Field values by field name. A nested struct can be given in the same form."""
 
 if TYPE_CHECKING:
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
 else:
     ApiStruct, ApiMessage = AnyStruct, Message
 
-StructT = TypeVar("StructT", bound=ApiStruct)
 
 KEYS: Final = (
     "name", "topic", "topic_name", "topic_id", "group_id", "key", "partition_index", "index", "partition",
@@ -124,7 +123,7 @@ def named(request: ApiMessage, version: int) -> Iterator[tuple[str, str]]:
             yield from ((kind, each) for each in (value if field.is_array else [value]))
 
 
-def mapped(struct: StructT, change: Callable[[ApiStruct, Field, FieldValue], object]) -> StructT:
+def mapped[StructT: ApiStruct](struct: StructT, change: Callable[[ApiStruct, Field, FieldValue], object]) -> StructT:
     """Return a copy of a message in which each scalar value is replaced by `change(struct, field, value)`."""
     found = {}
     for field in layout(type(struct)):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Final, TypeAlias, TypeGuard
+from typing import Final, TypeGuard
 
 from pykraft.conformance.endpoint.messages import ApiMessage
 
@@ -52,7 +52,7 @@ WAITS: Final = Unanswered(Kind.WAITS)
 """The outcome of a JoinGroup that blocks until other members join."""
 
 
-Outcome: TypeAlias = ApiMessage | Unanswered
+type Outcome = ApiMessage | Unanswered
 
 
 def is_response(outcome: object) -> TypeGuard[ApiMessage]:

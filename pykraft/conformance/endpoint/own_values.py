@@ -6,7 +6,7 @@ A table maps each such field to a function that validates it, or to a text that 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.common.address import HostPort
@@ -32,9 +32,9 @@ class ClusterMetadata(NamedTuple):
     config_names: Collection[str]
 
 
-_Mismatch: TypeAlias = tuple[str, object, object]
+type _Mismatch = tuple[str, object, object]
 """A field's name, its expected value and its actual value."""
-_Rule: TypeAlias = Callable[[ApiStruct, str, ClusterMetadata], _Mismatch | None]
+type _Rule = Callable[[ApiStruct, str, ClusterMetadata], _Mismatch | None]
 """A check of one named field in a struct that has no error. It returns a mismatch or None."""
 
 
@@ -154,7 +154,7 @@ def _batch_headers(partition: ApiStruct, _: str, cluster: ClusterMetadata) -> _M
         header = read_header(batch)
         try:
             records = decode_records(batch)
-        except (PykraftError, ValueError):
+        except PykraftError, ValueError:
             return None  # The comparison of the records reports this.
         if not records:
             continue

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.generator.episodes import SentRequest
-from pykraft.conformance.endpoint.messages import FieldValue, StructT, fields_of
+from pykraft.conformance.endpoint.messages import ApiStruct, FieldValue, fields_of
 from pykraft.conformance.endpoint.playback import is_rejected
 from pykraft.protocol.api import ApiKey
 
@@ -45,7 +45,7 @@ def _with_fewer_steps(
     return steps
 
 
-def _smaller(struct: StructT, version: int) -> Iterator[StructT]:
+def _smaller[StructT: ApiStruct](struct: StructT, version: int) -> Iterator[StructT]:
     """Yield copies of a request, each with entries removed from one of its arrays.
 
     No array is emptied, except the configs of a new topic.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pykraft.broker.storage.record_batch import split_batches, with_crc
 from pykraft.conformance.endpoint.client import Client
@@ -25,7 +25,6 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.layout import Field
 
 K = ApiKey
-OutcomeT = TypeVar("OutcomeT", ApiMessage, Outcome)
 _NOT_ISSUED: Final = 1 << 62
 
 
@@ -53,7 +52,7 @@ class Translation:
         self._epochs: dict[object, list[tuple[int, int]]] = defaultdict(list)
         """The pairs of recorded and actual epochs, by producer id, group id or member id."""
 
-    def of(self, message: OutcomeT, step: SentRequest) -> OutcomeT:
+    def of[OutcomeT: (ApiMessage, Outcome)](self, message: OutcomeT, step: SentRequest) -> OutcomeT:
         """Return a copy of a recorded request or response, with the current cluster's names, ids and epochs."""
         if not is_response(message):
             return message

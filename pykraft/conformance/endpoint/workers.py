@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import Executor, wait
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 _REPEAT_S: Final = 1.0
 
 
@@ -17,7 +15,9 @@ class Workers(NamedTuple):
     pool: Executor
     show: Callable[[str], None]
 
-    def map(self, work: Callable[[_Item], _Result], items: Collection[_Item], status: str) -> Iterator[_Result]:
+    def map[Item, Result](
+        self, work: Callable[[Item], Result], items: Collection[Item], status: str
+    ) -> Iterator[Result]:
         """Run `work` on all items in parallel, and yield the results in order.
 
         `status` may use `{number}` and `{count}`.

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from pykraft.conformance.rows import Comparison, text
 
-Place: TypeAlias = tuple[str | int, ...]
+type Place = tuple[str | int, ...]
 """The index of a message, followed by the keys and indexes that lead to one of its fields."""
 
 

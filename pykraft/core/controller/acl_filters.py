@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from pykraft.core.controller.authorizer import WILDCARD, AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.core.controller.errors import TooManyRecordsError
@@ -27,7 +27,7 @@ _RESOURCE_TYPES: Final = frozenset(AclResourceType)
 _PATTERN_TYPES: Final = frozenset(PatternType)
 _PERMISSION_MAX: Final = max(AclPermission)
 
-KeyedAcl: TypeAlias = tuple[Uuid, Acl]
+type KeyedAcl = tuple[Uuid, Acl]
 
 
 class AclFilter(NamedTuple):

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum
 from functools import partial
-from typing import Final, Protocol, TypeAlias, TypeVar
+from typing import Final, Protocol
 
 from pykraft.common.java.numbers import parse_integer
 from pykraft.common.java.text import length, split
@@ -72,9 +72,7 @@ class _Resource(Protocol):
     def resource_name(self) -> str: ...
 
 
-_ResourceT = TypeVar("_ResourceT", bound=_Resource)
-_ResourceResponseT = TypeVar("_ResourceResponseT")
-_ResponseFactory: TypeAlias = Callable[[int, str | None, int, str], _ResourceResponseT]
+type _ResponseFactory[ResourceResponseT] = Callable[[int, str | None, int, str], ResourceResponseT]
 """A constructor of one resource's response, from error code, message, resource type and resource name."""
 VALUE_LENGTH_MAX: Final = 32_767
 """The maximum length of a config value, which is the longest string that a ConfigRecord can hold."""
@@ -153,19 +151,19 @@ def alter_configs(
     return in_time_slices(ctx, work)
 
 
-def _alter_all(
+def _alter_all[ResourceT: _Resource, ResourceResponseT](
     time_slice: TimeSlice,
-    entries: Iterable[_ResourceT],
-    alter: Callable[[OperationContext, ConfigResource, _ResourceT], Records],
-    make_response: _ResponseFactory[_ResourceResponseT],
+    entries: Iterable[ResourceT],
+    alter: Callable[[OperationContext, ConfigResource, ResourceT], Records],
+    make_response: _ResponseFactory[ResourceResponseT],
     *,
     validate_only: bool,
-) -> TimeSliced[list[_ResourceResponseT]]:
+) -> TimeSliced[list[ResourceResponseT]]:
     """Alter the resources' configs and return their responses.
 
     A duplicate resource gets an error. Raises TooManyRecordsError.
     """
-    responses: list[_ResourceResponseT] = []
+    responses: list[ResourceResponseT] = []
     accepted = yield from _accepted(time_slice, entries, make_response, responses)
     refusals, records = yield from validated(
         time_slice, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry)
@@ -209,14 +207,14 @@ def _check_topic(ctx: OperationContext, name: str, configs: Mapping[str, str], e
         raise ApiError(ErrorCode.INVALID_CONFIG, str(error)) from error
 
 
-def _accepted(
+def _accepted[ResourceT: _Resource, ResourceResponseT](
     time_slice: TimeSlice,
-    entries: Iterable[_ResourceT],
-    make_response: _ResponseFactory[_ResourceResponseT],
-    responses: list[_ResourceResponseT],
-) -> TimeSliced[dict[ConfigResource, _ResourceT]]:
+    entries: Iterable[ResourceT],
+    make_response: _ResponseFactory[ResourceResponseT],
+    responses: list[ResourceResponseT],
+) -> TimeSliced[dict[ConfigResource, ResourceT]]:
     """Return the resources that have a known type and occur once. Append errors for the others to `responses`."""
-    accepted: dict[ConfigResource, _ResourceT] = {}
+    accepted: dict[ConfigResource, ResourceT] = {}
     seen: set[ConfigResource] = set()
     repeated: set[ConfigResource] = set()
     known_types = {ResourceType.TOPIC, ResourceType.BROKER, ResourceType.BROKER_LOGGER}

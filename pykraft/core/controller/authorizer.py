@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from enum import IntEnum
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.image.delta import MetadataDelta
@@ -93,7 +93,7 @@ IMPLIED_BY: Final[Mapping[AclOperation, frozenset[int]]] = {
 }
 """Maps an ACL operation to the operations whose ALLOW implies it. A DENY implies nothing."""
 
-Authorize: TypeAlias = Callable[[AclOperation, AclResourceType, str], bool]
+type Authorize = Callable[[AclOperation, AclResourceType, str], bool]
 """Whether the sender of the request may do the operation on the resource of that type and name."""
 
 

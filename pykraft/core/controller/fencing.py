@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from pykraft.core.controller.errors import broker_with_epoch
 from pykraft.core.controller.heartbeats import (
@@ -42,7 +42,6 @@ PARTITIONS_AT_ONCE: Final = 2_500
 FENCE = 1
 UNFENCE = -1
 IN_CONTROLLED_SHUTDOWN = 1
-T = TypeVar("T")
 _REGISTRATION_CHANGES = (BrokerRegistrationChangeRecord, FenceBrokerRecord, UnfenceBrokerRecord)
 
 
@@ -198,7 +197,7 @@ def replace_silent_leaders(ctx: OperationContext) -> ControllerResult[bool]:
     return ControllerResult(False)
 
 
-def leave_some(
+def leave_some[T](
     ctx: OperationContext, broker: BrokerRegistration, operation: Callable[[OperationContext], ControllerResult[T]]
 ) -> ControllerResult[T] | None:
     """Remove a broker from the ISRs of PARTITIONS_AT_ONCE partitions, and schedule `operation` again for the rest.

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -146,7 +146,7 @@ class SessionRemoved(NamedTuple):
     broker_id: int
 
 
-SessionChange: TypeAlias = SessionStarted | SessionRenewed | SessionExpired | SessionRemoved
+type SessionChange = SessionStarted | SessionRenewed | SessionExpired | SessionRemoved
 """What an operation does to the session of one broker."""
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from random import Random
-from typing import Generic, TypeAlias, TypeVar
 
 import msgspec
 
@@ -17,13 +16,11 @@ from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.security.settings import ANONYMOUS
 
-ResponseT_co = TypeVar("ResponseT_co", covariant=True)
-
-ControlRecord: TypeAlias = tuple[int, bytes]
+type ControlRecord = tuple[int, bytes]
 """A Raft control record as (`ControlRecordType`, encoded value). It does not affect the image."""
 
 
-class ControllerResult(msgspec.Struct, Generic[ResponseT_co], frozen=True):
+class ControllerResult[ResponseT](msgspec.Struct, frozen=True):
     """The result of a controller operation: records to append, and the response to send once they are committed.
 
     With `atomic`, the records go into one batch. `session` is a change of a broker's heartbeat session, which is not
@@ -31,12 +28,12 @@ class ControllerResult(msgspec.Struct, Generic[ResponseT_co], frozen=True):
     operation after the waiting operations were served; only the response of its last step is sent.
     """
 
-    response: ResponseT_co
+    response: ResponseT
     records: list[ApiMessageAndVersion] = msgspec.field(default_factory=list)
     atomic: bool = False
     session: SessionChange | None = None
     control_records: Sequence[ControlRecord] = ()
-    rest: Callable[[OperationContext], ControllerResult[ResponseT_co]] | None = None
+    rest: Callable[[OperationContext], ControllerResult[ResponseT]] | None = None
 
 
 class OperationContext(msgspec.Struct, dict=True):

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from functools import partial
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.core.controller.errors import ApiError, check_record_limit
 from pykraft.core.controller.result import ControllerResult, OperationContext
@@ -41,7 +41,7 @@ ITERATIONS_MIN: Final = 4_096
 ITERATIONS_MAX: Final = 16_384
 
 
-_Change: TypeAlias = ScramCredentialDeletion | ScramCredentialUpsertion
+type _Change = ScramCredentialDeletion | ScramCredentialUpsertion
 
 
 class ScramMechanism(IntEnum):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Sequence
 from functools import partial
-from typing import Final, TypeAlias, TypeVar, cast
+from typing import Final, cast
 
 import msgspec
 
@@ -17,13 +17,10 @@ from pykraft.core.controller.result import ControllerResult, OperationContext
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 
-T = TypeVar("T")
-EntryT = TypeVar("EntryT")
-ResponseT = TypeVar("ResponseT")
-Records: TypeAlias = list[ApiMessageAndVersion]
-Rejections: TypeAlias = "list[Rejection | None]"
-Validator: TypeAlias = Callable[[OperationContext], Callable[[EntryT], Records]]
-TimeSliced: TypeAlias = Generator[None, None, T]
+type Records = list[ApiMessageAndVersion]
+type Rejections = list[Rejection | None]
+type Validator[EntryT] = Callable[[OperationContext], Callable[[EntryT], Records]]
+type TimeSliced[T] = Generator[None, None, T]
 
 TIME_SLICE_US: Final = 25_000
 """The budget of one time slice in microseconds. Work is charged by estimated cost, not by the clock."""
@@ -66,7 +63,7 @@ class TimeSlice:
         return records
 
 
-def in_time_slices(
+def in_time_slices[ResponseT](
     ctx: OperationContext, work: Callable[[TimeSlice], TimeSliced[ResponseT]], *, atomic: bool = True
 ) -> ControllerResult[ResponseT]:
     """Run the first time slice of the generator `work`, whose return value is the response.
@@ -77,7 +74,7 @@ def in_time_slices(
     return _run_slice(ctx, time_slice, work(time_slice), atomic=atomic)
 
 
-def _run_slice(
+def _run_slice[ResponseT](
     ctx: OperationContext, time_slice: TimeSlice, work: TimeSliced[ResponseT], *, atomic: bool
 ) -> ControllerResult[ResponseT]:
     time_slice.ctx = ctx
@@ -89,7 +86,7 @@ def _run_slice(
     return ControllerResult(cast("ResponseT", None), time_slice.end(), atomic=atomic, rest=rest)
 
 
-def validated(
+def validated[EntryT](
     time_slice: TimeSlice,
     entries: Sequence[EntryT],
     validator: Validator[EntryT],

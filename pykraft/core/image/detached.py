@@ -6,19 +6,17 @@ import copy
 import dataclasses
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from types import MappingProxyType, SimpleNamespace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import ResourceType, TopicImage
 
-T = TypeVar("T")
-
 _SCALARS: Final = frozenset({int, float, bool, str, bytes, type(None)})
 
 
-def detached(value: T) -> T:
+def detached[T](value: T) -> T:
     """Return a value that equals `value` and stays as it is when the image changes.
 
     Images, topics, containers, their views, dataclasses and structs are copied, and iterators are run to their end.

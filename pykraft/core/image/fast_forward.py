@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -49,15 +49,15 @@ WITHOUT_PARTITIONS: Final = frozenset(
 _NO_OP: Final = encode_record(NoOpRecord(), 0)
 _PLACES_MAX: Final = 2 * SHARED_MAX
 
-Row: TypeAlias = tuple[int, int, bytes]
+type Row = tuple[int, int, bytes]
 """A record as (offset, a number chosen by the caller such as the timestamp, encoded value)."""
-PartitionStep: TypeAlias = tuple[int, int, TopicImage, int, PartitionRegistration, PartitionRegistration]
+type PartitionStep = tuple[int, int, TopicImage, int, PartitionRegistration, PartitionRegistration]
 """An applied PartitionChangeRecord: (offset, mark, topic, partition id, old state, new state).
 
 The mark is the number that the caller passed with the record, such as its timestamp.
 """
-_Place: TypeAlias = tuple[TopicImage, dict[int, PartitionRegistration], int]
-_IsrAndLeader: TypeAlias = tuple[tuple[int, ...] | None, int]
+type _Place = tuple[TopicImage, dict[int, PartitionRegistration], int]
+type _IsrAndLeader = tuple[tuple[int, ...] | None, int]
 
 
 class FastForward:
@@ -127,7 +127,7 @@ class FastForward:
                         )
                 else:
                     after = change_partition(topic, before, change, offset)
-            except (ReplayError, ProtocolError):
+            except ReplayError, ProtocolError:
                 return offset, mark, value
             partitions[number] = after
             if steps is not None:

@@ -6,7 +6,7 @@ Names follow Kafka's classes in metadata/src/main/java/org/apache/kafka/metadata
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -199,7 +199,7 @@ class ConfigResource(NamedTuple):
     name: str
 
 
-QuotaEntity: TypeAlias = tuple[tuple[str, str | None], ...]
+type QuotaEntity = tuple[tuple[str, str | None], ...]
 """The owner of quotas: (entity type, name) pairs sorted by type; the name None is the default entity."""
 
 

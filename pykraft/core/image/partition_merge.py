@@ -6,7 +6,7 @@ Source: metadata/src/main/java/org/apache/kafka/metadata/PartitionRegistration.j
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pykraft.core.image.errors import ReplayError
 from pykraft.core.image.model import DIRECTORY_MIGRATING, NO_LEADER_CHANGE, PartitionRegistration, TopicImage
@@ -16,12 +16,11 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 SHARED_MAX: Final = 65_536
 """The maximum size of a cache of interned broker or directory lists, which partitions share to save memory."""
 
-T = TypeVar("T")
 
 _lists: Final[dict[tuple[Any, ...], tuple[Any, ...]]] = {}
 
 
-def shared(items: Iterable[T]) -> tuple[T, ...]:
+def shared[T](items: Iterable[T]) -> tuple[T, ...]:
     """Return the items as an interned tuple, so that partitions with equal lists share one object.
 
     Separate copies would take more memory than the rest of a partition.

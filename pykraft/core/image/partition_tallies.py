@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import chain
-from typing import TypeAlias
 
 from pykraft.core.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.uuids import Uuid
 
-PartitionKey: TypeAlias = tuple[Uuid, int]
+type PartitionKey = tuple[Uuid, int]
 """(topic id, partition) as a plain tuple.
 
 It compares equal to a TopicPartition, which is much slower to create and is tracked by the garbage collector.

@@ -333,7 +333,7 @@ def decode_body(data: bytes, position: int, header: BatchHeader, at: int) -> Bat
         if single is not None and data.startswith(single, start) and not data[end - 1]:
             return _new(Batch, (header, [data[start + len(single) : end - 1]], []))
         return Batch(header, _decode_records(data, start, end, header.record_count), [])
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         raise CorruptBatchError(header.base_offset, at, "a record runs beyond the batch") from None
     except _BadRecordError as bad:
         raise CorruptBatchError(header.base_offset, at, str(bad)) from None

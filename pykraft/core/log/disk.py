@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 
@@ -32,7 +31,7 @@ class DiskOperation(msgspec.Struct, frozen=True):
     path: Path
 
 
-Disk: TypeAlias = Callable[[DiskOperation, Callable[[], None]], None]
+type Disk = Callable[[DiskOperation, Callable[[], None]], None]
 """A hook for injecting disk faults.
 
 A worker thread calls it with each operation and the function that performs it. It runs that function, or raises OSError

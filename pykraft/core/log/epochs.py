@@ -51,7 +51,7 @@ def read_epochs(directory: Path) -> list[tuple[int, int]]:
         entries = [(int(epoch), int(start)) for epoch, start in map(str.split, lines[2 : 2 + count])]
         if version != 0 or len(entries) != count:
             raise ValueError
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise LogStateError(path, "is not a leader epoch checkpoint: remove it, it is rebuilt from the log") from None
     return entries
 

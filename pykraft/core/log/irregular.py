@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from enum import Enum
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.core.log.batch import CONTROL_ATTRIBUTE, Batch, BatchHeader
 from pykraft.core.log.batch_walk import nullable_bytes, varint
@@ -39,7 +39,7 @@ class Irregularity(Enum):
         self.is_rejected = is_rejected
 
 
-Note: TypeAlias = Callable[[Irregularity, str], object]
+type Note = Callable[[Irregularity, str], object]
 """A callback that receives each deviation from Kafka's batch format, and a text with its value and offset."""
 
 

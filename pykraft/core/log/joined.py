@@ -112,7 +112,7 @@ def join(data: bytes | mmap, position: int) -> Joined | None:
             starts.append(at)
             at += size
             latest_ms = time_ms
-    except (KeyError, IndexError, struct.error):
+    except KeyError, IndexError, struct.error:
         pass  # The next batch has another size, or is not whole.
     count = len(values)
     if count < JOINED_BATCHES_MIN:

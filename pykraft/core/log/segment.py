@@ -8,7 +8,6 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeAlias
 
 from pykraft.core.log.batch import (
     HEADER_SIZE,
@@ -25,7 +24,7 @@ from pykraft.core.log.files import open_private
 from pykraft.core.log.joined import join
 from pykraft.core.log.no_ops import NO_OP_BATCH_BYTES, run_length
 
-Decode: TypeAlias = Callable[[bytes, int, BatchHeader, int], Batch]
+type Decode = Callable[[bytes, int, BatchHeader, int], Batch]
 """A batch decoder such as `decode_body`: (buffer, position in it, header, position in the file) -> Batch."""
 
 SUFFIX = ".log"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.common.wording import inflected, some
 from pykraft.core.controller.migration_differences import Difference
@@ -24,9 +24,9 @@ STRAYS_MAX: Final = 10_000
 """The maximum number of stray replicas (whose deletion a broker has missed) tracked per broker."""
 TOPICS_NAMED_MAX: Final = 5
 
-Problem: TypeAlias = tuple[Difference, str]
+type Problem = tuple[Difference, str]
 """A problem that Kafka's controller would have caused: the Difference, and a description of the affected entity."""
-Replica: TypeAlias = tuple[str, int, Uuid]
+type Replica = tuple[str, int, Uuid]
 """A topic's name, a partition, and the topic's id."""
 
 

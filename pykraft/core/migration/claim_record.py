@@ -30,7 +30,7 @@ another host's clock, so up to a day of clock skew is tolerated.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -103,7 +103,7 @@ class ClaimRecord(msgspec.Struct, frozen=True):
         return next((claimant for claimant in known if claimant.is_named_by(migration)), None)
 
 
-Stored: TypeAlias = ClaimRecord | Unreadable | None
+type Stored = ClaimRecord | Unreadable | None
 
 
 def decode(data: bytes | None) -> ClaimRecord | Unreadable:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.migration.claim_record import LogPosition
@@ -121,7 +120,7 @@ class WriteZk:
     reflects: LogPosition | None = None
 
 
-Job: TypeAlias = (
+Job = (
     ReadMigrationState
     | StoreRefusal
     | ReviseRefusal
@@ -228,7 +227,7 @@ class ReportWrites:
     snapshot: bool
 
 
-Effect: TypeAlias = (
+Effect = (
     Job
     | CancelJob
     | SetTimer

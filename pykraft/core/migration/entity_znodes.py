@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.common.java.encodings import url_decode
 from pykraft.core.migration.client_entities import (
@@ -26,7 +26,7 @@ from pykraft.core.migration.client_entities import (
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError
 
-Spellings: TypeAlias = Mapping[str, Sequence[str]]
+type Spellings = Mapping[str, Sequence[str]]
 """Maps the standard znode path of a user or client id to its other paths, which are escaped differently."""
 
 _USER_OR_CLIENT: Final = re.compile(f"{paths.CONFIG_USERS}/[^/]+(/clients/[^/]+)?|{paths.CONFIG_CLIENTS}/[^/]+")

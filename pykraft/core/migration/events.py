@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import TypeAlias
 
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.migration.claim_record import Stored as StoredClaimRecord
@@ -179,7 +178,7 @@ class JobFailed:
     reason: str
 
 
-Event: TypeAlias = (
+Event = (
     Poll
     | LeaderChanged
     | MetadataChanged

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -52,15 +52,15 @@ migration.
 LEADER_DURING_DELETE = -2
 EPOCH_DURING_DELETE = -2
 
-ControlRequest: TypeAlias = LeaderAndIsrRequestData | UpdateMetadataRequestData | StopReplicaRequestData
-ControlRequests: TypeAlias = dict[int, list[ControlRequest]]
+ControlRequest = LeaderAndIsrRequestData | UpdateMetadataRequestData | StopReplicaRequestData
+type ControlRequests = dict[int, list[ControlRequest]]
 """Broker id → requests for it, in the order in which they are to be sent."""
-Image: TypeAlias = MetadataImage | ImageExcerpt
-_Hosted: TypeAlias = dict[int, dict[bytes, LeaderAndIsrTopicState]]
+type Image = MetadataImage | ImageExcerpt
+type _Hosted = dict[int, dict[bytes, LeaderAndIsrTopicState]]
 """The topic entries of each broker's LeaderAndIsr request, by broker id and topic id."""
-_Stops: TypeAlias = defaultdict[int, dict[str, StopReplicaTopicState]]
+type _Stops = defaultdict[int, dict[str, StopReplicaTopicState]]
 """The topic entries of each broker's StopReplica request, by broker id and topic name."""
-_Lists: TypeAlias = Callable[[tuple[int, ...]], list[int]]
+type _Lists = Callable[[tuple[int, ...]], list[int]]
 
 
 class RequestType(IntEnum):

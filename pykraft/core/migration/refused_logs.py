@@ -13,7 +13,7 @@ change. `migration` is null once the leader of a newer log has taken over ZooKee
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -25,8 +25,6 @@ PATH: Final = "/pykraft-refused-logs"
 FORMAT_VERSION: Final = 1
 LOGS_MAX: Final = 100
 """The maximum number of metadata logs listed in `/pykraft-refused-logs`. A further one replaces the oldest."""
-
-T = TypeVar("T")
 
 
 class EpochStart(msgspec.Struct, frozen=True):
@@ -65,7 +63,7 @@ class Unreadable(NamedTuple):
     reason: str
 
 
-Stored: TypeAlias = RefusedLogs | Unreadable | None
+type Stored = RefusedLogs | Unreadable | None
 
 
 class _Versioned(msgspec.Struct):
@@ -77,7 +75,7 @@ def decode(data: bytes | None) -> RefusedLogs | Unreadable:
     return decode_versioned(data, RefusedLogs, FORMAT_VERSION)
 
 
-def decode_versioned(data: bytes | None, content: type[T], newest_version: int) -> T | Unreadable:
+def decode_versioned[T](data: bytes | None, content: type[T], newest_version: int) -> T | Unreadable:
     """Decode a znode's JSON. Return `Unreadable` if it is invalid or its `format` exceeds `newest_version`."""
 
     def decode_known_version(text: bytes) -> T:

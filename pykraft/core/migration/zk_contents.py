@@ -7,7 +7,7 @@ Sources: core kafka.zk.ZkMigrationClient and kafka.zk.migration.* (Kafka 3.9).
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import msgspec
 
@@ -97,8 +97,8 @@ class ZkTopic(msgspec.Struct, gc=False):
     configs: dict[str, str] | None = None
 
 
-Topics: TypeAlias = Mapping[str, ZkTopic]
-Configs: TypeAlias = Mapping[str, dict[str, str]]
+type Topics = Mapping[str, ZkTopic]
+type Configs = Mapping[str, dict[str, str]]
 
 
 class ZkContents(msgspec.Struct):

@@ -7,7 +7,7 @@ Source: raft/src/main/java/org/apache/kafka/raft/ReplicatedLog.java (`validateOf
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
 
 class LogFacts(Protocol):
@@ -59,7 +59,7 @@ class SnapshotNeeded(NamedTuple):
     epoch: int
 
 
-Verdict: TypeAlias = Valid | Diverging | SnapshotNeeded
+type Verdict = Valid | Diverging | SnapshotNeeded
 BOOTSTRAP_SNAPSHOT = (0, 0)
 
 

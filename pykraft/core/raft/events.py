@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import takewhile
-from typing import TypeAlias
 
 import msgspec
 
@@ -27,10 +26,10 @@ from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.protocol.messages.vote_response import VoteResponseData
 
-Token: TypeAlias = int
+type Token = int
 """The caller's id for an incoming request. The Raft node returns it with the response."""
 
-RaftRequest: TypeAlias = (
+type RaftRequest = (
     FetchRequestData
     | FetchSnapshotRequestData
     | VoteRequestData
@@ -38,7 +37,7 @@ RaftRequest: TypeAlias = (
     | EndQuorumEpochRequestData
     | DescribeQuorumRequestData
 )
-RaftResponse: TypeAlias = (
+type RaftResponse = (
     FetchResponseData
     | FetchSnapshotResponseData
     | VoteResponseData
@@ -105,7 +104,7 @@ class ShutdownBegun(msgspec.Struct, frozen=True):
     """The node is about to stop: waiting fetches are rejected, and after `ResignRequested` it never leads again."""
 
 
-Event: TypeAlias = (
+type Event = (
     Started
     | Tick
     | LogFlushed
@@ -233,7 +232,7 @@ class Ignored(msgspec.Struct, frozen=True):
     reason: str
 
 
-Effect: TypeAlias = (
+type Effect = (
     PersistQuorumState
     | AppendControlRecords
     | LeaderChanged

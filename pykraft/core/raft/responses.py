@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from types import ModuleType
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -27,8 +27,6 @@ from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.metadata_topic import METADATA_PARTITION, METADATA_TOPIC
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 
-T = TypeVar("T")
-
 
 class Leader(msgspec.Struct, frozen=True):
     """The leader and its epoch in a response; `id` is -1 for an unknown leader.
@@ -42,7 +40,7 @@ class Leader(msgspec.Struct, frozen=True):
     endpoint: Endpoint | None = None
 
 
-def node_endpoints(leader: Leader, node_endpoint: Callable[..., T]) -> list[T]:
+def node_endpoints[T](leader: Leader, node_endpoint: Callable[..., T]) -> list[T]:
     """Build the `NodeEndpoints` of a response: the leader's endpoint, or an empty list if that is unknown."""
     if leader.endpoint is None:
         return []
@@ -133,7 +131,7 @@ def end_quorum_epoch(leader: Leader, error: ErrorCode) -> end_quorum_epoch_respo
     return _election_response(m, m.EndQuorumEpochResponseData, leader, error)
 
 
-def _election_response(m: ModuleType, response: Callable[..., T], leader: Leader, error: int, **fields: bool) -> T:
+def _election_response[T](m: ModuleType, response: Callable[..., T], leader: Leader, error: int, **fields: bool) -> T:
     partition = m.PartitionData(METADATA_PARTITION, error, leader.id, leader.epoch, **fields)
     return response(
         topics=[m.TopicData(METADATA_TOPIC, [partition])], node_endpoints=node_endpoints(leader, m.NodeEndpoint)

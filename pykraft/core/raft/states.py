@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
-from typing import ClassVar, Final, TypeAlias
+from typing import ClassVar, Final
 
 import msgspec
 
@@ -23,7 +23,7 @@ from pykraft.protocol.uuids import ZERO_UUID
 OBSERVER_SESSION_TIMEOUT_MS: Final = 300_000
 OBSERVERS_MAX: Final = 10_000
 
-Endpoints: TypeAlias = Mapping[str, Endpoint]
+type Endpoints = Mapping[str, Endpoint]
 _NO_ENDPOINTS: Final[Endpoints] = MappingProxyType({})
 
 
@@ -284,6 +284,6 @@ class LeaderState:
         return True
 
 
-EpochState: TypeAlias = (
+type EpochState = (
     UnattachedState | VotedState | FollowerState | ProspectiveState | CandidateState | LeaderState | ResignedState
 )

@@ -6,7 +6,7 @@ Source: raft/src/main/java/org/apache/kafka/raft/VoterSet.java, `internals/Voter
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -22,7 +22,7 @@ RECORDED: Final = 1
 """kraft.version 1, at which the voter set is recorded in the log. At version 0 it is configured statically."""
 _RECORD_VERSION: Final = 0
 
-Endpoint: TypeAlias = tuple[str, int]
+type Endpoint = tuple[str, int]
 """Host and port."""
 
 

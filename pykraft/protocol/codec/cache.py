@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from pykraft.protocol.codec import compiler
 from pykraft.protocol.codec.failures import READ_FAILURES, decode_prefix_carefully
@@ -30,7 +30,7 @@ class Encoder(Protocol[M_contra]):
     def __call__(self, message: M_contra, /) -> bytes: ...
 
 
-PrefixDecoder: TypeAlias = Callable[[bytes, int], tuple[Any, int]]
+type PrefixDecoder = Callable[[bytes, int], tuple[Any, int]]
 
 # By version, then by class: two look-ups of a plain key are faster than one of a tuple.
 decoders: Final[dict[int, dict[type[Any], Callable[..., Any]]]] = {}

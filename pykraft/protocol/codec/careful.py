@@ -6,7 +6,7 @@ It runs when the compiled codec fails. Tests check that the two codecs agree.
 from __future__ import annotations
 
 import struct
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pykraft.protocol.errors import DecodeError, EncodeError, described
 from pykraft.protocol.layout import (
@@ -24,15 +24,13 @@ from pykraft.protocol.layout import (
 )
 from pykraft.protocol.structs import AnyStruct, TopStruct
 
-M = TypeVar("M", bound=TopStruct)
-
 _PACKERS: Final = {name: struct.Struct(">" + char) for name, char in FIXED.items()}
 _VARINT_BYTES_MAX: Final = 5
 FIELDS_MAX: Final = 5_000
 """The maximum number of fields that the slow decoder reads to locate an error. Each takes about 5 µs."""
 
 
-def decode(cls: type[M], data: bytes, version: int, start: int = 0) -> M:
+def decode[M: TopStruct](cls: type[M], data: bytes, version: int, start: int = 0) -> M:
     """Decode `data[start:]` field by field. Raises DecodeError with the path and offset of the invalid field.
 
     It also raises after FIELDS_MAX fields, even if all are valid, so that a peer cannot keep a server busy for seconds.
@@ -43,7 +41,7 @@ def decode(cls: type[M], data: bytes, version: int, start: int = 0) -> M:
     return message
 
 
-def decode_prefix(cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[M, int]:
+def decode_prefix[M: TopStruct](cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[M, int]:
     """Decode the message at `start`, and return it with its end position. Trailing bytes are allowed."""
     reader = _Reader(data, version, is_flexible(cls, version), start)
     message = cls(**reader.struct(cls, cls.__name__))
@@ -60,7 +58,9 @@ class FieldBytes(NamedTuple):
     value: Any
 
 
-def fields(cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[list[FieldBytes], DecodeError | None]:
+def fields[M: TopStruct](
+    cls: type[M], data: bytes, version: int, start: int = 0
+) -> tuple[list[FieldBytes], DecodeError | None]:
     """Return the byte range of each field of a message, and the DecodeError that stopped decoding, if any.
 
     A struct or array comes before its contents. Decoding stops at invalid bytes or after FIELDS_MAX fields.
@@ -73,7 +73,7 @@ def fields(cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[lis
     return reader.noted, None
 
 
-def encode(cls: type[M], message: M, version: int) -> bytes:
+def encode[M: TopStruct](cls: type[M], message: M, version: int) -> bytes:
     """Encode a message field by field. Raises EncodeError with the path of the first invalid value."""
     writer = _Writer(version, is_flexible(cls, version))
     return writer.struct(cls, message, cls.__name__)
@@ -297,7 +297,7 @@ class _Writer:
     def tags(self, known: list[tuple[int, bytes]], unknown: Any, path: str) -> bytes:
         try:
             fields = sorted([*known, *((tag, bytes(memoryview(content))) for tag, content in unknown)])
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise EncodeError(path, f"expected pairs of tag and bytes, got {described(unknown)}") from None
         out = bytearray(_varint(len(fields)))
         last = -1
@@ -350,7 +350,7 @@ def _fixed(kind: str, value: Any, path: str) -> bytes:
         raise EncodeError(path, f"expected the 16 bytes of a uuid, got {described(value)}")
     try:
         return _PACKERS[kind].pack(value)
-    except (struct.error, OverflowError):
+    except struct.error, OverflowError:
         raise EncodeError(path, f"expected {kind}, got {described(value)}") from None
 
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import struct
-from typing import Final, TypeVar
+from typing import Final
 
 from pykraft.protocol.codec import careful
 from pykraft.protocol.structs import TopStruct
-
-M = TypeVar("M", bound=TopStruct)
 
 
 class Misfit(ValueError):  # noqa: N818 - never leaves this package: it selects the slow codec
@@ -20,16 +18,16 @@ READ_FAILURES: Final = (IndexError, ValueError, struct.error)
 WRITE_FAILURES: Final = (AttributeError, TypeError, ValueError, OverflowError, struct.error)
 
 
-def decode_carefully(cls: type[M], data: bytes, version: int, start: int) -> M:
+def decode_carefully[M: TopStruct](cls: type[M], data: bytes, version: int, start: int) -> M:
     """Decode field by field after the compiled decoder has failed. Raises DecodeError with the field and offset."""
     return careful.decode(cls, data, version, start)
 
 
-def decode_prefix_carefully(cls: type[M], data: bytes, version: int, start: int) -> tuple[M, int]:
+def decode_prefix_carefully[M: TopStruct](cls: type[M], data: bytes, version: int, start: int) -> tuple[M, int]:
     """Decode field by field, allowing trailing bytes, and return the message with its end position."""
     return careful.decode_prefix(cls, data, version, start)
 
 
-def encode_carefully(cls: type[M], message: M, version: int) -> bytes:
+def encode_carefully[M: TopStruct](cls: type[M], message: M, version: int) -> bytes:
     """Encode field by field after the compiled encoder has failed. Raises EncodeError with the invalid field."""
     return careful.encode(cls, message, version)

@@ -10,14 +10,14 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.protocol.codec.source import Function, Module, default_source
 from pykraft.protocol.layout import FIXED, Field, field_is_flexible, layout, tagged, untagged
 from pykraft.protocol.structs import AnyStruct, TopStruct
 
 # A format character and the variable for the value.
-Item: TypeAlias = tuple[str, str]
+type Item = tuple[str, str]
 
 _COUNT: Final = "count"
 """The name of the generated variable that holds the length of a nullable array."""

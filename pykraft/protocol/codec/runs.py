@@ -16,7 +16,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from pykraft.protocol.codec import run_source, source
 from pykraft.protocol.codec.failures import WRITE_FAILURES
@@ -41,8 +41,8 @@ SHAPES_MAX: Final = 32
 COUNTED_MAX: Final = 256
 """The maximum number of byte layouts whose frequency is counted per struct type. At this limit, counting restarts."""
 
-ReadArray: TypeAlias = Callable[[bytes, int, int], tuple[list[Any], int]]
-WriteArray: TypeAlias = Callable[[Sequence[Any], list[bytes]], None]
+type ReadArray = Callable[[bytes, int, int], tuple[list[Any], int]]
+type WriteArray = Callable[[Sequence[Any], list[bytes]], None]
 
 
 def read_in_runs(cls: type[AnyStruct], version: int, flexible: bool) -> Callable[[ReadArray], ReadArray]:

@@ -8,7 +8,7 @@ value to write, and `n` is its length (plus one in compact form).
 from __future__ import annotations
 
 import struct
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.protocol.codec.source import Function, Module, beside_the_line, not_default
 from pykraft.protocol.codec.wire import STRUCTS_AT_ONCE
@@ -16,7 +16,7 @@ from pykraft.protocol.layout import FIXED, Field, field_is_flexible, has_tagged_
 from pykraft.protocol.structs import AnyStruct, TopStruct
 
 # A format character and the expression for the value; for `x`, which is a zero, there is none.
-Item: TypeAlias = tuple[str, str]
+type Item = tuple[str, str]
 
 _ZERO: Final = 'b"\\x00"'
 _NO_TAGS: Final[Item] = ("x", "")

@@ -176,7 +176,7 @@ class Watch:
         try:
             data, stat = self._zookeeper.get("/migration")
             return stat.version, int(json.loads(data)["kraft_metadata_offset"])
-        except (KazooException, self._zookeeper.handler.timeout_exception):
+        except KazooException, self._zookeeper.handler.timeout_exception:
             return before
 
     def _state(self) -> str:

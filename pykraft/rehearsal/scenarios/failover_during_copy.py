@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from pykraft.rehearsal.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
-Point: TypeAlias = Literal["fsync", "zookeeper-write"]
+type Point = Literal["fsync", "zookeeper-write"]
 
 
 def run(stage: ScenarioRun) -> None:

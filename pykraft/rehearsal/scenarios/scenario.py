@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import pykraft.rehearsal.scenarios
 from pykraft.client.zk_reader import broker_addresses
@@ -28,8 +28,6 @@ from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import BROKERS, TOPICS
 from pykraft.zookeeper.ops import get_children, get_data
 from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, ZooKeeperPort, failed_index
-
-T = TypeVar("T")
 
 TIMEOUT_S: Final = 120.0
 """The timeout of a scenario's waits, long enough for real brokers to start."""
@@ -139,7 +137,7 @@ class ScenarioRun:
         """Return the endpoints of the brokers that are registered in ZooKeeper."""
         return self._in_zookeeper(broker_addresses)
 
-    def _in_zookeeper(self, request: Callable[[ZooKeeperPort], Awaitable[T]]) -> T:
+    def _in_zookeeper[T](self, request: Callable[[ZooKeeperPort], Awaitable[T]]) -> T:
         async def send() -> T:
             async with connected(self._cluster.zookeeper) as port:
                 return await request(port)

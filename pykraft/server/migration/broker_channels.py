@@ -34,7 +34,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
-from typing import Final, Protocol, TypeAlias, TypeVar
+from typing import Final, Protocol
 
 import trio
 
@@ -97,17 +97,15 @@ RETRY_PAUSE_MS = 100
 IDLE_CONNECTION_MS: Final = 1_000
 """The idle time after which a connection may have been closed by the broker."""
 
-ResponseT = TypeVar("ResponseT", bound=Message)
-
 
 class BrokerConnection(Protocol):
     """A connection to a broker."""
 
-    async def ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
+    async def ask[ResponseT: Message](self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
         """Send a request and return its response, like `pykraft.transport.Connection.ask`."""
 
 
-Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[BrokerConnection]]
+type Connect = Callable[..., AbstractAsyncContextManager[BrokerConnection]]
 """A function that opens a connection to a broker, such as `pykraft.transport.connect`."""
 
 
@@ -168,7 +166,7 @@ class _Channel:
         self.wake.set()
 
 
-_Unbuilt: TypeAlias = tuple[Batch, list[_Channel]]
+type _Unbuilt = tuple[Batch, list[_Channel]]
 """A metadata update that still has to be turned into requests, with the broker channels that should receive it."""
 
 

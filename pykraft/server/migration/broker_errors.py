@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.common.wording import counted, some
 from pykraft.core.migration.propagator import ControlRequest, RequestType
@@ -22,7 +22,7 @@ from pykraft.protocol.messages.update_metadata_response import UpdateMetadataRes
 log = logging.getLogger("pykraft.server.migration.broker_channels")
 """This module logs as `broker_channels`, because users' logging configurations refer to that name."""
 
-ControlResponse: TypeAlias = LeaderAndIsrResponseData | UpdateMetadataResponseData | StopReplicaResponseData
+type ControlResponse = LeaderAndIsrResponseData | UpdateMetadataResponseData | StopReplicaResponseData
 
 PARTITION_LINES_MAX: Final = 10
 """The most partition errors of one response that are logged on a line each."""

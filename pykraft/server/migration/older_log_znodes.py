@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from pykraft.core.controller.activation import no_op_record
 from pykraft.core.migration import claim_record, events, refused_logs
@@ -18,8 +18,6 @@ from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Delete, Op, 
 
 GUARD_PATHS: Final = (paths.CONTROLLER, refused_logs.PATH, claim_record.PATH)
 """The znodes that are read together with `/migration`, to detect a metadata log older than ZooKeeper's state."""
-
-T = TypeVar("T")
 
 
 async def first_read(
@@ -69,7 +67,7 @@ def stored_claim_record(found: DataResult | ReadError) -> claim_record.Stored:
     return _content(found, claim_record.decode)
 
 
-def _content(found: DataResult | ReadError, decode: Callable[[bytes | None], T]) -> T | Unreadable | None:
+def _content[T](found: DataResult | ReadError, decode: Callable[[bytes | None], T]) -> T | Unreadable | None:
     if isinstance(found, DataResult):
         return decode(found.data)
     return None if found.code is ZkCode.NO_NODE else Unreadable(f"ZooKeeper responds with {found.code.name}")

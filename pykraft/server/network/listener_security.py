@@ -37,7 +37,7 @@ def _versions(settings: SecuritySettings) -> list[int]:
         try:
             location = settings.get(key)
             found.append(Path(location).stat().st_mtime_ns if location else 0)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             found.append(0)
     return found
 

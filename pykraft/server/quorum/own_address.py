@@ -58,7 +58,7 @@ async def _resolve(host: str) -> set[str]:
     with trio.move_on_after(RESOLVE_TIMEOUT_S):
         try:
             return {str(found[4][0]) for found in await trio.socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)}
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             pass
     return set()
 

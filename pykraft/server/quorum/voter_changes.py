@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 import trio
 
@@ -36,7 +36,7 @@ CHANGE_TIMEOUT_S: Final = 2.0
 """How long a request waits for its voter change. The change may still be committed after that."""
 _IN_PROGRESS: Final = "Another voter set change is in progress: try again."
 
-VoterRequest: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData | UpdateRaftVoterRequestData
+type VoterRequest = AddRaftVoterRequestData | RemoveRaftVoterRequestData | UpdateRaftVoterRequestData
 
 
 class VoterClient(Protocol):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.broker.controller_client.identity import BrokerIdentity
 from pykraft.broker.replication.fetch_session import FetchSession, fetch_response
@@ -31,7 +31,7 @@ from pykraft.simulator.replication.controller import CLUSTER_ID, TOPIC, Controll
 from pykraft.simulator.replication.invariants import PartitionInvariants
 from pykraft.simulator.replication.world import Task, World
 
-Reply: TypeAlias = Callable[[FetchResponseData | None], None]
+type Reply = Callable[[FetchResponseData | None], None]
 """Called with the response to a Fetch, or with None if its connection has broken."""
 
 TIMEOUT_MS: Final = 200

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.settings import broker_config
@@ -20,7 +20,7 @@ from pykraft.simulator.replication.controller import TOPIC, Controller
 from pykraft.simulator.replication.invariants import PartitionInvariants
 from pykraft.simulator.replication.world import World
 
-Step: TypeAlias = Callable[[int], None]
+type Step = Callable[[int], None]
 """A simulation action, such as a write or a fault. It takes a partition index."""
 
 STEPS: Final = 40

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pykraft.broker.controller_client.identity import BrokerIdentity
 from pykraft.core.controller.configs.controller_config import ControllerConfig
@@ -23,8 +23,6 @@ from pykraft.protocol.messages import create_topics_request as creation
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.simulator.replication.world import World
-
-T = TypeVar("T")
 
 CLUSTER_ID: Final = "simulated"
 TOPIC: Final = "t"
@@ -59,7 +57,7 @@ class Controller:
         topic = self.image.topics_by_name.get(TOPIC)
         return {} if topic is None else topic.partitions
 
-    def run(self, operation: Callable[[OperationContext], ControllerResult[T]]) -> T:
+    def run[T](self, operation: Callable[[OperationContext], ControllerResult[T]]) -> T:
         """Run an operation and commit its records. Raises ApiError."""
         before, next_offset = dict(self.partitions), len(self.records)
         result = operation(

@@ -9,14 +9,14 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.simulation import NOTES_MAX, STEPS_AT_ONCE_MAX, Note, SimulationError
 
 _BEGIN_MS: Final = 1_700_000_000_000
 
-Task: TypeAlias = Iterator[int]
+type Task = Iterator[int]
 """A generator that works in steps, and yields the wait in ms before each next step."""
 
 

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from pykraft.broker.replication.partition_read import Fetcher
 from pykraft.broker.storage.record_batch import Record, decode_records, encode_batch, read_marker, split_batches
@@ -23,8 +23,6 @@ from pykraft.simulator.replication.controller import TOPIC
 from pykraft.simulator.transactions.coordinator import Coordinator
 from pykraft.simulator.transactions.invariants import Attempt, TransactionInvariants
 from pykraft.simulator.transactions.tasks import Wait, request, sleep, spawn
-
-T = TypeVar("T")
 
 DATA_PARTITIONS: Final = (1, 2)
 BACKOFF_MS: Final = 30
@@ -136,7 +134,7 @@ class TransactionalProducer:
                 self._sequences[self._producer, index] += len(keys)
                 return
 
-    async def _send_to_coordinator(self, event: Callable[[Shard], Awaitable[T]], *, may_be_late: bool = False) -> T:
+    async def _send_to_coordinator[T](self, event: Callable[[Shard], Awaitable[T]], *, may_be_late: bool = False) -> T:
         """Send a request to the transaction coordinator, and retry on retriable errors.
 
         Coordinators with a lower epoch than the last one used are skipped.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial
-from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
+from typing import Any, Final, cast
 
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.core.controller.errors import ApiError
@@ -13,8 +13,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.simulator.replication.broker import Broker
 from pykraft.simulator.replication.world import World
 
-T = TypeVar("T")
-Resume: TypeAlias = Callable[[Any], None]
+type Resume = Callable[[Any], None]
 
 REQUEST_TIMEOUT_MS: Final = 400
 """The request timeout, which exceeds every network delay except those of deliberately late messages."""
@@ -22,7 +21,7 @@ LATE_MS_MAX: Final = 1_500
 LATE_SHARE: Final = 0.15
 
 
-class Wait(Generic[T]):
+class Wait[T]:
     """An awaitable that suspends a coroutine until a callback resumes it with a result.
 
     `begin` receives the callback. Only the callback's first call counts.
@@ -95,7 +94,7 @@ async def committed(world: World, replica: SimulatedPartition, end_offset: int, 
         raise ApiError(code, "")
 
 
-async def request(
+async def request[T](
     broker: Broker | None, handle: Callable[[], Awaitable[T]], world: World, *, may_be_late: bool = False
 ) -> T:
     """Simulate a request by running `handle` on a broker, and return its result.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -25,8 +25,6 @@ from pykraft.faults.errors import FaultError
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 from pykraft.testing.clusters.cluster_layout import BrokerSpec
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
-
-T = TypeVar("T")
 
 POLL_S_MIN: Final = 0.001
 POLL_S_MAX: Final = 0.02
@@ -61,11 +59,11 @@ class ClusterBrokers:
             raise FaultError(f"{broker_id!r} is not a broker of this cluster: it has {list(self.by_id)}")
         return self.by_id[broker_id]
 
-    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function in the brokers' thread."""
         return server_of(next(iter(self))).in_thread().call(function, *arguments)
 
-    def wait(self, awaited: str, look: Callable[[], T], timeout_s: float) -> T:
+    def wait[T](self, awaited: str, look: Callable[[], T], timeout_s: float) -> T:
         """Call `look` in the brokers' thread until it does not raise NotYetError, and return its result.
 
         Raises WaitTimeoutError, and ControllerError if a broker has failed or the cluster has stopped.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.broker.groups.group import STABLE, Group
 from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
@@ -16,7 +16,7 @@ from pykraft.protocol.messages.consumer_protocol_assignment import ConsumerProto
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 from pykraft.testing.clusters.cluster_brokers import ClusterBrokers, NotYetError
 
-Commits: TypeAlias = Mapping[PartitionName, OffsetCommitValue]
+type Commits = Mapping[PartitionName, OffsetCommitValue]
 
 SHOWN_MAX: Final = 10
 """The maximum number of partitions, topics or groups that one message lists."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 import struct
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.faults.errors import FaultError
 
-Data: TypeAlias = bytes | str | None
-Headers: TypeAlias = Mapping[str, Data] | Sequence[tuple[str, Data]]
+type Data = bytes | str | None
+type Headers = Mapping[str, Data] | Sequence[tuple[str, Data]]
 
 _SEED, _FACTOR, _BITS = 0x9747B28C, 0x5BD1E995, 0xFFFFFFFF
 _WORD: Final = struct.Struct("<I")

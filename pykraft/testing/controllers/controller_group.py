@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -35,8 +35,6 @@ _ALREADY_DONE: Final = frozenset(
     }
 )
 """The errors that a retried admin request gets if its first attempt has already taken effect."""
-
-T = TypeVar("T")
 
 
 class ControllerGroup:
@@ -79,7 +77,7 @@ class ControllerGroup:
             raise ControllerError(f"no controller was active within {LEADER_TIMEOUT_S} s{advice}")
         return thread
 
-    def call(self, function: Callable[[Node], Awaitable[T]]) -> T:
+    def call[T](self, function: Callable[[Node], Awaitable[T]]) -> T:
         """Run `function` in the serving controller's thread. If a failover interrupts it, retry on the successor."""
         deadline_s = real_time.monotonic() + LEADER_TIMEOUT_S
         while True:
@@ -92,7 +90,7 @@ class ControllerGroup:
                 if not (is_lost and self._is_replaced(thread, epoch)):
                     raise
 
-    def read_if_serving(self, function: Callable[[MetadataImage], T]) -> T | None:
+    def read_if_serving[T](self, function: Callable[[MetadataImage], T]) -> T | None:
         """Call a function with the committed image. Return None if no controller serves, or its commits are stalled."""
 
         async def read(node: Node) -> T | None:
@@ -119,7 +117,7 @@ class ControllerGroup:
             lambda: self.serving() is not thread or thread.leader_epoch != epoch, ENDING_TIMEOUT_S
         )
 
-    def wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
+    def wait_for[T](self, found: Callable[[], T], timeout_s: float) -> T:
         """Call `found` after each event and request until it returns a truthy value, and return that value.
 
         If `timeout_s` passes first, return the last (falsy) value. Raises ControllerError if the value is falsy and a

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 from msgspec.structs import replace
@@ -41,8 +41,6 @@ VOTER_SLEEP_S_MAX: Final = 0.1
 The controller's clock skips pauses of the process, but notices them only on waking. A pause during a longer sleep could
 therefore count towards the Raft fetch timeout.
 """
-
-T = TypeVar("T")
 
 
 class _Run:
@@ -225,7 +223,7 @@ class ControllerThread:
                 raise ControllerError(f"the controller at {self.address} has not stopped within {STOP_TIMEOUT_S} s")
             self.check(only_unwanted=True)
 
-    def call(self, function: Callable[[Node], Awaitable[T]]) -> T:
+    def call[T](self, function: Callable[[Node], Awaitable[T]]) -> T:
         """Call a function with the node, in the controller's thread. Raises ControllerEndedError."""
         thread, run = self._thread, self._run
         if thread is None or not run.is_ready:

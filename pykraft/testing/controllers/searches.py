@@ -6,7 +6,7 @@ import dataclasses
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pykraft.common.polling import is_true
 from pykraft.core.image.detached import detached
@@ -25,8 +25,6 @@ from pykraft.testing.controllers.state import HandleState
 from pykraft.testing.errors import IncompleteSearchError, WaitTimeoutError
 
 SEEN_SHOWN_MAX: Final = 20
-
-T = TypeVar("T")
 
 
 class RequestSearch:
@@ -224,7 +222,7 @@ def _timeout(
     return WaitTimeoutError(f"{f'{amount} {subject}'.strip()} within {timeout_s} s; {since}there were {instead}")
 
 
-class ImageCondition(Generic[T]):
+class ImageCondition[T]:
     """Evaluates the predicate of `Handle.wait` on committed metadata images, in the controllers' threads.
 
     Evaluation stops once the predicate is true, or raises an error other than KeyError.

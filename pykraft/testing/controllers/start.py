@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
 import trio
@@ -42,7 +42,6 @@ _SET_BY_ARGUMENT: Final = {
 
 log = logging.getLogger(__name__)
 
-HandleT = TypeVar("HandleT", bound=Handle)
 
 started: Final[WeakSet[Handle]] = WeakSet()
 """The controllers and quorums that were started and are still referenced, for the report of a failed test."""
@@ -95,7 +94,9 @@ def controller(
 
 
 @contextmanager
-def running(handle: HandleT, *members: Controller, timeout_s: float | None = START_TIMEOUT_S) -> Iterator[HandleT]:
+def running[HandleT: Handle](
+    handle: HandleT, *members: Controller, timeout_s: float | None = START_TIMEOUT_S
+) -> Iterator[HandleT]:
     """Run a handle's controllers during a `with` block, then check that the required fault rules have fired.
 
     The check covers the rules of `handle` and of `members`.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -21,7 +21,7 @@ from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.port import ZooKeeperPort
 
-ZooKeeper: TypeAlias = FakeZooKeeper | str
+type ZooKeeper = FakeZooKeeper | str
 """An in-memory ZooKeeper, or the connect string of a real one."""
 OWN: Final = "/zookeeper"
 """The path of ZooKeeper's internal znodes, which are not copied."""

@@ -45,7 +45,7 @@ def _named_topics(image: MetadataImage, arguments: Waiting, given: Given) -> lis
         return None
     try:
         return [image.topics_by_id[uuid_from_text(given["id"])].name]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return []
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from http import HTTPStatus
-from typing import Annotated, Any, Final, TypeVar, get_type_hints
+from typing import Annotated, Any, Final, get_type_hints
 
 import msgspec
 from msgspec import UNSET, Meta
@@ -19,9 +19,6 @@ INSTEAD_SHOWN_MAX: Final = 20
 POLL_INTERVAL_S: Final = 0.01
 _SCALARS: Final = (msgspec.inspect.IntType, msgspec.inspect.BoolType, msgspec.inspect.StrType)
 
-T = TypeVar("T")
-Item = TypeVar("Item", bound=Mapping[str, Any])
-
 
 class Waiting(Arguments):
     """The query parameters that make a list route wait until enough items match."""
@@ -34,7 +31,7 @@ class Waiting(Arguments):
         """The minimum number of matching items for the HTTP request to succeed."""
         return self.count or int(self.wait_s is not None)
 
-    def require(self, found: Sequence[T], instead: Callable[[], object]) -> Sequence[T]:
+    def require[T](self, found: Sequence[T], instead: Callable[[], object]) -> Sequence[T]:
         """Return `found` if it has at least `self.needed` items, and otherwise raise HttpError 404.
 
         The error includes the result of `instead()`, which shows the client what exists instead.
@@ -59,7 +56,7 @@ def filters(item: type) -> type[Waiting]:
     return msgspec.defstruct(f"{item.__name__}Filters", fields, bases=(Waiting,))  # type: ignore[return-value]  # mypy does not see the base
 
 
-def selector(arguments: Waiting, given: Given) -> Callable[[Iterable[Item]], list[Item]]:
+def selector[Item: Mapping[str, Any]](arguments: Waiting, given: Given) -> Callable[[Iterable[Item]], list[Item]]:
     """Return a function that keeps the items whose fields match the request's query parameters. Raises FaultError."""
     wanted = {}
     for name, text in given.items():
@@ -75,7 +72,7 @@ def encoded(item: object) -> msgspec.Raw:
     return msgspec.Raw(msgspec.json.encode(item))
 
 
-async def until(probe: Callable[[], T], wait_s: float | None, accepts: Callable[[T], object] = bool) -> T:
+async def until[T](probe: Callable[[], T], wait_s: float | None, accepts: Callable[[T], object] = bool) -> T:
     """Poll `probe` until `accepts(result)` is true or `wait_s` has passed, and return the last result.
 
     `probe` must be cheap, since it runs on the event loop.
@@ -87,7 +84,9 @@ async def until(probe: Callable[[], T], wait_s: float | None, accepts: Callable[
     return await async_poll(look, wait_s or 0, until=accepts, interval_s=POLL_INTERVAL_S)
 
 
-async def polled(items: Callable[[], list[Item]], arguments: Waiting, given: Given) -> list[Item]:
+async def polled[Item: Mapping[str, Any]](
+    items: Callable[[], list[Item]], arguments: Waiting, given: Given
+) -> list[Item]:
     """Poll `items` until enough of them match the filters, and return those. Raises FaultError, HttpError."""
     select: Callable[[Iterable[Item]], list[Item]] = selector(arguments, given)
     found = await until(lambda: select(items()), arguments.wait_s, lambda found: len(found) >= arguments.needed)

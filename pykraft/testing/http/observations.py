@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Annotated, Final, TypeVar, cast
+from typing import Annotated, Final, cast
 
 import msgspec
 
@@ -31,7 +31,6 @@ REQUESTS_SHOWN_MAX: Final = 1_000
 SHOWN_BYTES_MAX: Final = 16 * 1024 * 1024
 """The size limit of a `GET /requests` response. The request that crosses the limit is still included."""
 
-T = TypeVar("T")
 
 OBSERVATIONS: Final = Routes("Requests, events and metadata")
 
@@ -80,7 +79,7 @@ def list_requests(handle: Handle, arguments: RequestFilters, given: Given) -> li
     return cast("list[responses.Request]", _latest(found))
 
 
-def _kept(search: Callable[[], list[T]], arguments: Since) -> list[T]:
+def _kept[T](search: Callable[[], list[T]], arguments: Since) -> list[T]:
     """Return the result of a search. Without a mark, a route lists the latest matches, so older ones may be missing.
 
     An empty list would claim that nothing has matched. It is therefore refused, unless the route goes on to wait.

@@ -1,13 +1,13 @@
 """The responses of the control interface. A field's example goes into the OpenAPI document."""
 
-from typing import Annotated, Any, NotRequired, TypeAlias, TypedDict
+from typing import Annotated, Any, NotRequired, TypedDict
 
 from pykraft.testing.http.routes import about
 
-Json: TypeAlias = dict[str, Any]
-Id: TypeAlias = Annotated[str, about("a UUID in Kafka's spelling", "MkU3OEVBNTcwNTJENDM2Qg")]
-Listener: TypeAlias = Annotated[str, about("HOST:PORT of the controller listener", "127.0.0.1:9093")]
-BrokerIds: TypeAlias = Annotated[list[int], about("broker ids", [2, 3])]
+Json = dict[str, Any]
+Id = Annotated[str, about("a UUID in Kafka's spelling", "MkU3OEVBNTcwNTJENDM2Qg")]
+Listener = Annotated[str, about("HOST:PORT of the controller listener", "127.0.0.1:9093")]
+BrokerIds = Annotated[list[int], about("broker ids", [2, 3])]
 
 
 class Error(TypedDict):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property, partial
 from http import HTTPStatus
-from typing import Annotated, Any, Final, TypeAlias, TypeVar, get_type_hints
+from typing import Annotated, Any, Final, get_type_hints
 
 import msgspec
 import trio
@@ -26,14 +26,13 @@ from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutEr
 
 WAIT_S_MAX: Final = 600.0
 
-Int32: TypeAlias = Annotated[int, Meta(ge=0, le=2**31 - 1)]
-Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=WAIT_S_MAX)]
-Given: TypeAlias = Mapping[str, Any]
+Int32 = Annotated[int, Meta(ge=0, le=2**31 - 1)]
+Seconds = Annotated[float, Meta(ge=0, le=WAIT_S_MAX)]
+type Given = Mapping[str, Any]
 """The raw query parameters or JSON body of an HTTP request.
 
 A route function that takes this as its third parameter also accepts keys that its `Arguments` do not declare.
 """
-Function = TypeVar("Function", bound=Callable[..., object])
 
 STATUSES: Final[Mapping[type[PykraftError], HTTPStatus]] = {
     FaultError: HTTPStatus.BAD_REQUEST,
@@ -157,7 +156,7 @@ class Routes:
     def __iter__(self) -> Iterator[Route]:
         return iter(self._routes)
 
-    def add(
+    def add[Function: Callable[..., object]](
         self,
         request: str,
         *,

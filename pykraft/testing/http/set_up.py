@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
@@ -12,10 +12,10 @@ from pykraft.testing.http.routes import Arguments, Int32, Routes, about
 
 SET_UP: Final = Routes("Set-up")
 
-TopicName: TypeAlias = Annotated[str, about("the topic's name")]
-BrokerId: TypeAlias = Annotated[Int32, about("the broker id")]
-Assignments: TypeAlias = Annotated[list[list[Int32]] | None, about("the replicas of each new partition")]
-ConfigValue: TypeAlias = str | int | float | bool
+TopicName = Annotated[str, about("the topic's name")]
+BrokerId = Annotated[Int32, about("the broker id")]
+Assignments = Annotated[list[list[Int32]] | None, about("the replicas of each new partition")]
+ConfigValue = str | int | float | bool
 
 
 class OneTopic(Arguments):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.faults.errors import FaultError, unknown
@@ -19,7 +19,7 @@ from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.toolkit.migration.orchestrator.plans.node_files import NodeFile
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
 
-ControllerMode: TypeAlias = Literal["migration", "kraft"]
+type ControllerMode = Literal["migration", "kraft"]
 _MODES: Final[Mapping[str, Mode]] = {"migration": Mode.MIGRATION, "kraft": Mode.KRAFT}
 
 

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Literal, TypeAlias, cast
+from typing import Final, Literal, cast
 
 from pykraft.common.wording import some
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
@@ -34,8 +34,8 @@ from pykraft.toolkit.migration.orchestrator.runner import Outcome
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
-Stage: TypeAlias = Literal["quorum", "dual-write", "kraft-brokers", "finalized"]
-ModeName: TypeAlias = Literal["zookeeper", "migration", "kraft"]
+type Stage = Literal["quorum", "dual-write", "kraft-brokers", "finalized"]
+type ModeName = Literal["zookeeper", "migration", "kraft"]
 STEP_TIMEOUT_S: Final = 120.0
 LINES_SHOWN_MAX: Final = 8
 _MODES: Final[Mapping[ModeName, Mode]] = {"zookeeper": Mode.ZOOKEEPER, "migration": Mode.MIGRATION, "kraft": Mode.KRAFT}

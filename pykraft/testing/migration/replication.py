@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from pykraft.broker.broker import SimulatedBroker, server_of
 from pykraft.broker.metadata.zk_replica_rules import PartitionName, ReplicaRules
@@ -39,7 +39,7 @@ LAG_MS_MAX: Final = 30_000
 """Kafka's default of replica.lag.time.max.ms."""
 FULL_REQUESTS_SINCE: Final = "3.6.1"
 
-Leader: TypeAlias = Callable[[], Controller | None]
+type Leader = Callable[[], Controller | None]
 """A function that returns the active controller, or None if there is none."""
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 from msgspec.structs import replace
@@ -26,8 +26,8 @@ from pykraft.protocol.uuids import Uuid
 
 CHECK_INTERVAL_S: Final = 0.01
 
-_Replicas: TypeAlias = dict[TopicPartition, PartitionRegistration]
-_Proposals: TypeAlias = dict[TopicPartition, tuple[PartitionRegistration, dict[int, int]]]
+type _Replicas = dict[TopicPartition, PartitionRegistration]
+type _Proposals = dict[TopicPartition, tuple[PartitionRegistration, dict[int, int]]]
 
 
 class SimulatedLeader:

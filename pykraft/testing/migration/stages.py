@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import trio
@@ -31,7 +31,6 @@ from pykraft.toolkit.migration.progress.status_facts import BROKER_TIMEOUT_S, st
 from pykraft.toolkit.migration.progress.zk_survey import registration_facts
 from pykraft.toolkit.migration.tasks import background_tasks
 
-T = TypeVar("T")
 WATCH_INTERVAL_S: Final = 0.1
 
 
@@ -155,7 +154,7 @@ class Stages:
             for node_id in self.nodes.restarts.copy() - before:
                 self.nodes.group(node_id).check(node_id)
 
-    def _with_cluster(
+    def _with_cluster[T](
         self,
         use: Callable[[PlannedCluster], Awaitable[T]],
         accept: Sequence[str] = (),

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn
 
 from msgspec.structs import replace
 
@@ -63,12 +63,12 @@ _NOT_THE_RECORDS: Final = (
 _KINDS_OF_THE_DIAGNOSIS: Final = {"offline-partition": "partition-offline", "fenced-broker": "broker-fenced"}
 _SUBJECTS: Final = (*Selection._fields, "kind")
 
-Until: TypeAlias = Point | Mapping[str, Any] | Callable[[Change], object]
+type Until = Point | Mapping[str, Any] | Callable[[Change], object]
 """The point up to which a replay advances: an offset, a time, or the first matching metadata change.
 
 A change is selected by a predicate, or by a mapping with `topic`, `partition`, `broker`, `config` or `kind`.
 """
-Brokers: TypeAlias = int | Iterable[int]
+type Brokers = int | Iterable[int]
 
 
 class Replay(Controller):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from pykraft.core.log.batch import ControlRecordType, decode_batch, encode_control_batch, iter_headers
 from pykraft.core.log.epochs import OffsetAndEpoch
@@ -29,7 +29,7 @@ from pykraft.protocol.messages.voters_record import VotersRecord
 
 log = logging.getLogger(__name__)
 
-Address: TypeAlias = tuple[str, int]
+type Address = tuple[str, int]
 
 SNAPSHOTS_MAX: Final = 1_000
 """The number of recent snapshots whose size change from rewritten addresses is remembered."""
@@ -153,7 +153,7 @@ class ControllerAddresses:
                         )
                 parts.append(part)
                 end = position + header.size
-        except (LogError, ProtocolError):
+        except LogError, ProtocolError:
             parts.append(data[end:])
         return b"".join(parts) if changed else None
 

@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import trio
@@ -87,8 +87,6 @@ It is small because the request journal scans each response for secrets, and bro
 RELEASE_SLICE_S: Final = 0.002
 """How long the replay may advance before it yields to the event loop, so that requests are served."""
 _KAFKA_SOFTWARE: Final = "apache-kafka-java"
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,10 +201,10 @@ class RecordedMetadata:
         """Register `publisher` to be called each time the replay advances by a batch or a transaction."""
         self.publishers.append(publisher)
 
-    async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
+    async def read[T](self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
         return fn(self._image)
 
-    async def write(self, op: Operation[T], /, **options: object) -> T:
+    async def write[T](self, op: Operation[T], /, **options: object) -> T:
         raise _no_changes()
 
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from html import escape
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
-Node: TypeAlias = "str | Element"
+type Node = str | Element
 
 _EMPTY: Final = frozenset({"input", "link", "meta", "wbr"})
 """Elements without an end tag."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -20,10 +20,7 @@ STEPS_MAX: Final = 500
 _REMEMBERED_STEPS_MAX: Final = 25
 
 
-AddressT = TypeVar("AddressT", bound=Address)
-
-
-class Exportable(Protocol[AddressT]):
+class Exportable[AddressT: Address](Protocol):
     """A page that can be exported to one HTML file, once its log or journal has been read."""
 
     def addresses(self, steps_max: int) -> Mapping[int, Sequence[AddressT]]:
@@ -42,7 +39,7 @@ class NothingToShowError(PykraftError):
     """There is nothing to export, because the log has no metadata or the journal has no requests."""
 
 
-def exported(page: Exportable[AddressT], progress: Progress) -> str:
+def exported[AddressT: Address](page: Exportable[AddressT], progress: Progress) -> str:
     """Return a page as self-contained HTML. Raises NothingToShowError, LogError, OSError."""
     steps = page.addresses(STEPS_MAX)
     if not steps:

@@ -97,7 +97,7 @@ def _record_rows(batches: bytes, depth: int) -> list[Element]:
         found = split_batches(batches)
         records = [*islice((each for batch in found for each in decode_records(batch)), RECORDS_MAX)]
         left = sum(read_header(batch).record_count for batch in split_batches(batches)) - len(records)
-    except (ApiError, ValueError):
+    except ApiError, ValueError:
         return []
     texts = [(f"record {each.offset}", f"key {data_text(each.key)}, value {data_text(each.value)}") for each in records]
     if left > 0:

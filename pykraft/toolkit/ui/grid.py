@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
 from functools import cache, lru_cache
 from itertools import islice, product
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.common.wording import counted
 from pykraft.core.image.delta import MetadataDelta
@@ -61,7 +61,7 @@ class Cluster(NamedTuple):
     health: HealthTracker
 
 
-Kept: TypeAlias = dict[Hashable, tuple[Hashable, list[Element]]]
+Kept = dict[Hashable, tuple[Hashable, list[Element]]]
 """A cache of rendered elements, each with the inputs that it depends on.
 
 The key is a broker id, or a topic id and whether its replicas are drawn as squares.

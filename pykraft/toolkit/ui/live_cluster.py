@@ -63,7 +63,7 @@ class LiveCluster:
             return page.show(query)
         except LinkError:
             raise
-        except (PykraftError, OSError):
+        except PykraftError, OSError:
             return page.without_log(query)
 
     def _is_open(self, tab: str) -> bool:

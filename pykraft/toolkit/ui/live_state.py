@@ -6,7 +6,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import trio
 
@@ -18,7 +18,6 @@ from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumRes
 from pykraft.server.node import Node
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 
 class UnansweredError(PykraftError):
@@ -28,7 +27,7 @@ class UnansweredError(PykraftError):
 class QueryRunner(Protocol):
     """Runs a query in a controller's event loop, from another thread. The query must not take the loop's time."""
 
-    def __call__(self, query: Callable[[Node], Awaitable[T]], /) -> T: ...
+    def __call__[T](self, query: Callable[[Node], Awaitable[T]], /) -> T: ...
 
 
 class Source(NamedTuple):
@@ -60,13 +59,13 @@ def query_runner(node: Node) -> QueryRunner:
     """Return a function with which other threads can query a node. Call this in the node's event loop."""
     token = trio.lowlevel.current_trio_token()
 
-    def run(query: Callable[[Node], Awaitable[T]]) -> T:
+    def run[T](query: Callable[[Node], Awaitable[T]]) -> T:
         return trio.from_thread.run(query, node, trio_token=token)
 
     return run
 
 
-def ask_leader(runners: Mapping[int, QueryRunner], query: Callable[[Node], Awaitable[T]]) -> T:
+def ask_leader[T](runners: Mapping[int, QueryRunner], query: Callable[[Node], Awaitable[T]]) -> T:
     """Run a query in the active controller, or in a follower if another process leads. Raises UnansweredError.
 
     `runners` has the controllers of this process by id, also those that are down.
@@ -88,7 +87,7 @@ def ask_leader(runners: Mapping[int, QueryRunner], query: Callable[[Node], Await
 def _answer(run: QueryRunner, query: Callable[[Node], Awaitable[Any]]) -> Any:
     try:
         return run(query)
-    except (KilledError, trio.Cancelled, trio.RunFinishedError):
+    except KilledError, trio.Cancelled, trio.RunFinishedError:
         raise UnansweredError("The controller has ended") from None
     except Exception as error:  # No failure of the UI may stop a controller.
         log.debug("the UI cannot read the controller's state: %r", error)

@@ -16,7 +16,7 @@ from contextlib import suppress
 from itertools import count
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -40,11 +40,11 @@ WAITING_S: Final = 2.0
 END_S_MAX: Final = 5.0
 """How long the web UI's child process may take to exit before it is killed."""
 
-Clients: TypeAlias = Callable[[], ClientsView | None]
+type Clients = Callable[[], ClientsView | None]
 """A function that returns the current data for a cluster's clients page."""
 
 
-Addresses: TypeAlias = Callable[[], Mapping[int, str]]
+type Addresses = Callable[[], Mapping[int, str]]
 """A function that returns the plaintext listener of each node to which the UI may resend requests."""
 
 

@@ -8,7 +8,7 @@ import sys
 import webbrowser
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import trio
 
@@ -18,7 +18,7 @@ from pykraft.toolkit.ui.changes import Changes
 from pykraft.toolkit.ui.page import Page
 from pykraft.toolkit.ui.site import SendAgain, Site
 
-Read: TypeAlias = Callable[[Callable[[], None]], None]
+type Read = Callable[[Callable[[], None]], None]
 """A function that fills a page in a background thread, and calls its argument whenever there is new content."""
 
 

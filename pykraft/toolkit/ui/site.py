@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 import trio
@@ -39,7 +39,7 @@ _HEADERS: Final = {
 }
 """The response headers that keep other sites from reading this server's content."""
 
-SendAgain: TypeAlias = Callable[[int], None]
+type SendAgain = Callable[[int], None]
 """Resends the recorded request with the given number to the node that got it. Raises LinkError if it is unknown."""
 
 

@@ -138,7 +138,7 @@ class Requests:
         if failed_index(results) is not None:
             return b"".join(_failed(each.code) for each in results) + MULTI_END
         headers = (MULTI_HEADER.pack(_CODES[type(op)], False, ZkCode.OK) for op in ops)
-        return b"".join(map(bytes.__add__, headers, bodies)) + MULTI_END
+        return b"".join(map(bytes.__add__, headers, bodies, strict=True)) + MULTI_END
 
     def _commit(self, ops: list[Op]) -> tuple[list[OpResult], list[bytes]]:
         bodies: list[bytes] = []

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 from msgspec import structs
@@ -51,8 +51,6 @@ from pykraft.zookeeper.port import (
 
 if TYPE_CHECKING:
     from pykraft.zookeeper.fake.listener import Listener
-
-_T = TypeVar("_T")
 
 
 class FaultKind(enum.Enum):
@@ -114,11 +112,11 @@ class FakeZooKeeper:
     faults: list[Fault] = field(default_factory=list)
     tree: Tree = field(init=False)
     running: bool = field(default=True, init=False)
-    lock: "threading.RLock" = field(default_factory=threading.RLock, init=False, repr=False)
+    lock: threading.RLock = field(default_factory=threading.RLock, init=False, repr=False)
     """Held while a request, the end of a session, or a method such as `get` or `create` uses the tree."""
-    _listener: "Listener | None" = field(default=None, init=False, repr=False)
+    _listener: Listener | None = field(default=None, init=False, repr=False)
     _may_listen: bool = field(default=True, init=False, repr=False)
-    _ports: "list[FakeZooKeeperPort]" = field(default_factory=list, init=False)
+    _ports: list[FakeZooKeeperPort] = field(default_factory=list, init=False)
     _last_session_id: int = field(default=0x1000, init=False)
 
     def __post_init__(self) -> None:
@@ -155,19 +153,19 @@ class FakeZooKeeper:
         identities: Iterable[tuple[str, str]] = (),
         request_bytes_max: int = JUTE_MAXBUFFER_BYTES,
         in_flight_max: int = MAX_IN_FLIGHT_REQUESTS,
-    ) -> "FakeZooKeeperPort":
+    ) -> FakeZooKeeperPort:
         """Open a session. `identities` are the (scheme, id) pairs the connection authenticated as."""
         port = FakeZooKeeperPort(self, set_acl, frozenset(identities), request_bytes_max, in_flight_max)
         self.open(port)
         return port
 
-    def client(self) -> "FakeZooKeeperClient":
+    def client(self) -> FakeZooKeeperClient:
         """Open a session with default settings, and return a client that a controller can use like a `KazooPort`."""
         port = FakeZooKeeperClient(self, False, frozenset(), JUTE_MAXBUFFER_BYTES, MAX_IN_FLIGHT_REQUESTS)
         self.open(port)
         return port
 
-    def open(self, port: "FakeZooKeeperPort") -> None:
+    def open(self, port: FakeZooKeeperPort) -> None:
         """Register a client with this server, and open its session if the server is running."""
         self._ports.append(port)
         if self.running:
@@ -220,7 +218,7 @@ class FakeZooKeeper:
             case code:
                 raise ZooKeeperError(f"ZooKeeper rejects the write of {path} with {code.name}")
 
-    def wait(self, condition: "Callable[[FakeZooKeeper], object]", timeout_s: float = 10.0) -> None:
+    def wait(self, condition: Callable[[FakeZooKeeper], object], timeout_s: float = 10.0) -> None:
         """Block until `condition(zookeeper)` is true, for example to await a dual write. Raises TimeoutError."""
         if not poll(lambda: is_true(condition(self)), timeout_s):
             raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
@@ -265,7 +263,7 @@ class FakeZooKeeper:
             else:
                 port.session.update(SessionState.CONNECTED)
 
-    def expire(self, port: "FakeZooKeeperPort") -> None:
+    def expire(self, port: FakeZooKeeperPort) -> None:
         """Expire a client's session and delete its ephemeral znodes. It gets a new session if the server is running."""
         with self.lock:
             self.tree.delete_ephemerals(port.session_id)
@@ -274,19 +272,19 @@ class FakeZooKeeper:
         if self.running:
             self._open_session(port)
 
-    def lose_connection(self, port: "FakeZooKeeperPort") -> None:
+    def lose_connection(self, port: FakeZooKeeperPort) -> None:
         """Drop a client's connection. Its requests in flight are lost, and it reconnects."""
         port.session.update(SessionState.SUSPENDED)
         port.session.update(SessionState.CONNECTED)
 
-    def close(self, port: "FakeZooKeeperPort") -> None:
+    def close(self, port: FakeZooKeeperPort) -> None:
         """Close a client's session permanently, and delete its ephemeral znodes."""
         self._ports.remove(port)
         with self.lock:
             self.tree.delete_ephemerals(port.session_id)
         port.session.update(SessionState.CLOSED)
 
-    def _open_session(self, port: "FakeZooKeeperPort") -> None:
+    def _open_session(self, port: FakeZooKeeperPort) -> None:
         port.session_id = self.new_session_id()
         port.session.update(SessionState.CONNECTED)
 
@@ -376,7 +374,7 @@ class FakeZooKeeperPort:
         self,
         multis: Sequence[Sequence[Op]],
         results: list[list[OpResult] | ZooKeeperError],
-        lost: "_Lost",
+        lost: _Lost,
     ) -> None:
         """Fail the transactions that were in flight behind the request `lost` when the connection broke.
 
@@ -397,7 +395,7 @@ class FakeZooKeeperPort:
         ]
         return self._server.tree.multi(with_acls, self.session_id, self._identities, refused)
 
-    async def _request(self, on: On, touched: Sequence[str], apply: Callable[[tuple[str, ...]], _T]) -> "_T | _Lost":
+    async def _request[T](self, on: On, touched: Sequence[str], apply: Callable[[tuple[str, ...]], T]) -> T | _Lost:
         """Send the request, apply it, and respond; each step may fail."""
         server, status = self._server, self.session.status
         if status.state is not SessionState.CONNECTED:
@@ -423,7 +421,7 @@ class FakeZooKeeperPort:
             return self._lost(status, applied=True)
         return result
 
-    def _lost(self, sent_on: SessionStatus, *, applied: bool) -> "_Lost":
+    def _lost(self, sent_on: SessionStatus, *, applied: bool) -> _Lost:
         now = self.session.status
         if now.state is SessionState.EXPIRED or now.sessions != sent_on.sessions:
             return _Lost(SessionExpiredError("the ZooKeeper session expired with requests in flight"), applied)
@@ -457,7 +455,7 @@ class _Lost:
     applied: bool
 
 
-def _settled(outcome: "_T | _Lost") -> "_T":
+def _settled[T](outcome: T | _Lost) -> T:
     if isinstance(outcome, _Lost):
         raise outcome.error
     return outcome

@@ -8,12 +8,10 @@ from __future__ import annotations
 import enum
 import struct
 from collections.abc import Callable, Collection, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pykraft.zookeeper.acls import ZkAcl, ZkAcls
 from pykraft.zookeeper.fake.tree import Znode
-
-T = TypeVar("T")
 
 INT: Final = struct.Struct("!i")
 REPLY_HEADER: Final = struct.Struct("!iqi")
@@ -81,7 +79,7 @@ class Request:
     def string(self) -> str:
         return (self.buffer() or b"").decode()
 
-    def vector(self, read: Callable[[], T]) -> list[T]:
+    def vector[T](self, read: Callable[[], T]) -> list[T]:
         return [read() for _ in range(self.integer())]
 
     def acls(self) -> ZkAcls:

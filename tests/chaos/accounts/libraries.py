@@ -101,7 +101,7 @@ class Aiokafka:
     def succeeds(self, task, timeout_s=None):
         try:
             self.run(task, timeout_s)
-        except (self.kafka.errors.KafkaError, TimeoutError):
+        except self.kafka.errors.KafkaError, TimeoutError:
             return False
         return True
 

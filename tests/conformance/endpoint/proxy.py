@@ -23,7 +23,7 @@ class Call:
     `request` is None if the API version is unknown.
     """
 
-    link: "Link"
+    link: Link
     frame: bytes
     key: int
     version: int

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -35,7 +35,6 @@ from pykraft.protocol.uuids import Uuid, random_uuid
 
 CLUSTER_ID = "vPeOCWypqUOSepEvx0cbog"
 SESSION_MS = 9_000
-ResultT = TypeVar("ResultT")
 
 
 class Cluster:
@@ -94,7 +93,7 @@ class Cluster:
             self.log.append(read)
         self.written = records
 
-    def run(self, operation: Callable[[OperationContext], ControllerResult[ResultT]]) -> ResultT:
+    def run[ResultT](self, operation: Callable[[OperationContext], ControllerResult[ResultT]]) -> ResultT:
         result = operation(self.ctx())
         self.apply(result.records)
         if result.session is not None:

@@ -42,7 +42,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping, Sequence
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.image.metadata_image import MetadataImage
@@ -64,7 +64,6 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 NODE: Final = 3000
-E = TypeVar("E", bound=effects.Effect)
 
 
 class DriverHarness:
@@ -265,7 +264,7 @@ class DriverHarness:
         return found
 
 
-def only(kind: type[E], found: Sequence[effects.Effect]) -> E:
+def only[E: effects.Effect](kind: type[E], found: Sequence[effects.Effect]) -> E:
     """Return the only effect of type `kind` in `found`."""
     (effect,) = (effect for effect in found if isinstance(effect, kind))
     return effect

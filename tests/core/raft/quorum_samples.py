@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from bisect import bisect_right
-from typing import Any, TypeVar
+from typing import Any
 
 from pykraft.core.raft.config import QuorumConfig
 from pykraft.core.raft.events import AppendControlRecords, Effect, LogFlushed, Reply, RequestReceived, Started
@@ -21,8 +21,6 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.protocol.messages.quorum_state_data import Voter as StoredVoter
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
-
-T = TypeVar("T")
 
 CLUSTER = "X-9PC9aZTaKjyjLnbX3gmA"
 NODE = 3000
@@ -205,7 +203,7 @@ def describe(*partitions: int, topic: str = "__cluster_metadata") -> Any:
     return m.DescribeQuorumRequestData(topics=[m.TopicData(topic_name=topic, partitions=partition_data)])
 
 
-def of(kind: type[T], effects: list[Effect]) -> list[T]:
+def of[T](kind: type[T], effects: list[Effect]) -> list[T]:
     return [effect for effect in effects if isinstance(effect, kind)]
 
 

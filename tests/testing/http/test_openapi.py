@@ -163,5 +163,5 @@ def test_fuzzed_requests_cause_no_server_error_or_schema_violation(q, same_examp
 def is_long(wait_s):
     try:
         return 0.001 < float(wait_s) <= 600
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return isinstance(wait_s, list)  # Of a repeated parameter, the last value counts.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -22,8 +22,8 @@ from tools.manual.screenshots import browser_path, launched
 # How long a condition may take on a machine that does other things, too.
 expect.set_options(timeout=30_000)
 
-Open: TypeAlias = Callable[..., Page]
-Serve: TypeAlias = Callable[..., str]
+type Open = Callable[..., Page]
+type Serve = Callable[..., str]
 
 
 @pytest.fixture(scope="module")

@@ -49,7 +49,7 @@ def keep_last_segment(replica):
 def rewrite(replica, epochs, checkpoint):
     now_ms = int(time.time() * 1000)
     batches = [encode_batch([(b"key", value)], now_ms) for value in moved_values(epochs)]
-    (replica / f"{0:020}.log").write_bytes(b"".join(map(stamped, batches, range(len(epochs)), epochs)))
+    (replica / f"{0:020}.log").write_bytes(b"".join(map(stamped, batches, range(len(epochs)), epochs, strict=False)))
     write_epochs(replica, checkpoint)
 
 

@@ -119,7 +119,7 @@ def step(clusters, operation):
     seen = [None]
 
     def has_settled():
-        seen.append(list(map(observe, clusters, marks)))
+        seen.append(list(map(observe, clusters, marks, strict=True)))
         return seen[-2] == seen[-1] and seen[-1][0] == seen[-1][1]
 
     poll(has_settled, 30, interval_s=QUIET_S)

@@ -76,7 +76,7 @@ def rollback_of(each):
     """
     try:
         texts, files = each.rollback_files(), each.files()
-    except (ConfigError, SettingsError):
+    except ConfigError, SettingsError:
         return [], []
     return texts, [found for mode in each.rollback_modes() for found in files.start_blockers(each.node_id, mode, None)]
 

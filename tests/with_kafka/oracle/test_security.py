@@ -50,7 +50,7 @@ def flat(settings):
 def unless_refused(function, *arguments):
     try:
         return function(*arguments)
-    except (SecurityError, JavaRegexError):
+    except SecurityError, JavaRegexError:
         return None
 
 

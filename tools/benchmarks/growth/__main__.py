@@ -95,7 +95,7 @@ def _staged(stage: Stage, log: Path, scale: int) -> Iterator[Callable[[int], Cos
         try:
             ours.send(number)
             found: Cost | str = ours.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             found = "its stage has failed"
         if isinstance(found, str):
             raise LabError(found)

@@ -15,13 +15,11 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
-from typing import IO, Any, Final, NamedTuple, TypeVar
+from typing import IO, Any, Final, NamedTuple
 
 from pykraft.cli.main import main
 from pykraft.lab.errors import LabError
 from tools.benchmarks.start import resident_mb
-
-T = TypeVar("T")
 
 TIMEOUT_S: Final = 300.0
 _POLL_S: Final = 0.01
@@ -50,7 +48,7 @@ def processor_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)  # This is the clock that clock_getcpuclockid(3) returns.
 
 
-def forked(function: Callable[..., T], *arguments: object) -> T:
+def forked[T](function: Callable[..., T], *arguments: object) -> T:
     """Call a function in a forked process, and return its result."""
     with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
         return pool.submit(function, *arguments).result()

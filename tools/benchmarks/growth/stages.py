@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -113,7 +113,7 @@ def _error_codes(message: Any) -> Iterator[int]:
             yield from _error_codes(value[0])
 
 
-Stage: TypeAlias = Callable[[Target], None]
+type Stage = Callable[[Target], None]
 
 
 def files(target: Target) -> None:

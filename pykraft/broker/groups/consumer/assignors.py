@@ -9,7 +9,7 @@ import heapq
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.core.image.model import TopicPartition
 from pykraft.protocol.uuids import Uuid
@@ -26,9 +26,9 @@ class Subscriber(NamedTuple):
     share: Collection[TopicPartition]
 
 
-Shares: TypeAlias = dict[str, list[TopicPartition]]
+type Shares = dict[str, list[TopicPartition]]
 """An assignment: maps each member id to the partitions assigned to that member."""
-Assignor: TypeAlias = Callable[[Sequence[Subscriber], Mapping[Uuid, int]], Shares]
+type Assignor = Callable[[Sequence[Subscriber], Mapping[Uuid, int]], Shares]
 """An assignment function. It takes the members and the partition count of each subscribed topic."""
 
 

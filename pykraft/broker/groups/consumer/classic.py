@@ -6,7 +6,7 @@ Sources: ConsumerProtocol.java, ConsumerGroup.fromClassicGroup, ClassicGroup.fro
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from pykraft.broker.coordinator.records import encode_versioned
 from pykraft.broker.groups.consumer.state import ClassicProtocols, Ownership, State, Subscription
@@ -20,8 +20,6 @@ from pykraft.protocol.errors import DecodeError, ErrorCode, ProtocolError
 from pykraft.protocol.messages import consumer_protocol_assignment as assigned
 from pykraft.protocol.messages import consumer_protocol_subscription as subscribed
 
-EmbeddedT = TypeVar("EmbeddedT", assigned.ConsumerProtocolAssignment, subscribed.ConsumerProtocolSubscription)
-
 _VERSION_BYTES: Final = 2
 _HIGHEST_VERSION: Final = 3
 """The highest known consumer protocol version. Later versions start with the same fields."""
@@ -32,7 +30,9 @@ def _version(data: bytes) -> int | None:
     return None if len(data) < _VERSION_BYTES or version < 0 else min(version, _HIGHEST_VERSION)
 
 
-def _decode(kind: type[EmbeddedT], data: bytes) -> EmbeddedT:
+def _decode[EmbeddedT: (assigned.ConsumerProtocolAssignment, subscribed.ConsumerProtocolSubscription)](
+    kind: type[EmbeddedT], data: bytes
+) -> EmbeddedT:
     if (version := _version(data)) is None:
         raise DecodeError("version", 0, "it is missing or negative")
     return kind.decode_prefix(data, version, _VERSION_BYTES)[0]

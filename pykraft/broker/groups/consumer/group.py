@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum, StrEnum, auto
 from hashlib import blake2b
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -56,7 +56,7 @@ from pykraft.protocol.messages.join_group_response import JoinGroupResponseData
 from pykraft.protocol.messages.sync_group_request import SyncGroupRequestData
 from pykraft.protocol.messages.sync_group_response import SyncGroupResponseData
 
-Owned: TypeAlias = Collection[TopicPartition] | None
+type Owned = Collection[TopicPartition] | None
 """The partitions that a member reports as owned, or None if its request omits them."""
 
 

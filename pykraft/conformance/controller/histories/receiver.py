@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -59,9 +59,9 @@ SLOW_HEARTBEAT_S: Final = 0.1
 """A heartbeat that took this long may really have timed out, because Kafka gives heartbeats a short deadline."""
 _INDEFINITE: Final = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 _SWITCHED_OFF: Final = (ErrorCode.SECURITY_DISABLED, ErrorCode.TOPIC_DELETION_DISABLED)
-_Verdicts: TypeAlias = dict[str, list[Check]]
+type _Verdicts = dict[str, list[Check]]
 """The failed checks of a step, by the id of their case."""
-_Rated: TypeAlias = dict[str, tuple[Certainty, list[Check]]]
+type _Rated = dict[str, tuple[Certainty, list[Check]]]
 """The most certain of a step's failed checks, with that certainty, by the id of their case."""
 
 

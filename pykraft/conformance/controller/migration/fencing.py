@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from itertools import cycle
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.common.address import HostPort
 from pykraft.conformance.case import (
@@ -55,7 +55,7 @@ RIVAL_EPOCH: Final = 1_000_000
 """The leader epoch of the newer KRaft controller, with node id RIVAL_ID, that the cases imitate in ZooKeeper."""
 CHANGE: Final = "CreateTopics, IncrementalAlterConfigs"
 ELECTION: Final = "DescribeQuorum, Vote"
-Changes: TypeAlias = dict[str, Callable[[], Awaitable[object]]]
+type Changes = dict[str, Callable[[], Awaitable[object]]]
 SHORT_PAUSE: Final = 0.2
 ELECTIONS_MIN: Final = 2
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import cycle
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -46,8 +46,8 @@ QUIET_PERIODS: Final = 5
 POLL_S: Final = 0.02
 SENT_TO_BROKERS: Final = ("UpdateMetadata", "LeaderAndIsr", "StopReplica")
 
-Probe: TypeAlias = Callable[[], Awaitable[Any]]
-Seed: TypeAlias = Callable[["MigrationRun"], Mapping[str, object]]
+type Probe = Callable[[], Awaitable[Any]]
+type Seed = Callable[["MigrationRun"], Mapping[str, object]]
 """A function that returns the znodes to create before the migration, as JSON values by path."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -31,7 +31,7 @@ Once that resource has any ACL, allow.everyone.if.no.acl.found no longer applies
 LONG_MAX: Final = 2**63 - 1
 """Long.MAX_VALUE, the usual quota for an unlimited user. The metadata log rounds it up to the double 2^63."""
 
-SeededPartition: TypeAlias = tuple[list[int], int, list[int]]
+type SeededPartition = tuple[list[int], int, list[int]]
 """A partition to write to ZooKeeper before the migration, as (replicas, leader, ISR)."""
 
 

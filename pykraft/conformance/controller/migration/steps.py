@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -23,7 +23,7 @@ GROUP: Final = Group[Controller](
 )
 TAKEOVER_APIS: Final = "BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+"
 
-Check: TypeAlias = Callable[[MigrationRun], Awaitable[None]]
+type Check = Callable[[MigrationRun], Awaitable[None]]
 
 
 class MigrationCheck(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
-from typing import ClassVar, Final, NamedTuple, Protocol, TypeAlias
+from typing import ClassVar, Final, NamedTuple, Protocol
 
 from pykraft.common import real_time
 from pykraft.conformance.endpoint.allow_list import RefusedError
@@ -19,8 +19,8 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 
 K = ApiKey
-Versions: TypeAlias = Mapping[ApiKey, Sequence[int]]
-_Member: TypeAlias = tuple[str, str | None]
+type Versions = Mapping[ApiKey, Sequence[int]]
+type _Member = tuple[str, str | None]
 """A member id and its instance id."""
 AGE_MS: Final = 5 * 3_600_000
 """How far generated record timestamps lie in the past, so that they can be distinguished from log append times."""
@@ -52,7 +52,7 @@ class Need(NamedTuple):
         return self.client if self.compression is None else f"{self.client} with {self.compression}"
 
 
-Sending: TypeAlias = Callable[["Side", ApiMessage, int], Outcome]
+type Sending = Callable[["Side", ApiMessage, int], Outcome]
 """A function that sends a request to a cluster and returns the outcome.
 
 A JoinGroup that blocks uses two of them: `begin_join` sends it, and `end_join` waits for the response.

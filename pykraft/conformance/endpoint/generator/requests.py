@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from random import Random
-from typing import ClassVar, Final, TypeVar, cast
+from typing import ClassVar, Final, cast
 
 from pykraft.conformance.endpoint.generator import batches
 from pykraft.conformance.endpoint.messages import (
@@ -22,7 +22,6 @@ from pykraft.protocol.layout import Field
 from pykraft.protocol.uuids import ZERO_UUID
 
 K = ApiKey
-T = TypeVar("T")
 TIMEOUT_MS: Final = 120_000
 """The timeout of sessions, rebalances and transactions: long enough never to expire during a request sequence."""
 TOPICS: Final[Mapping[str, Sequence[Mapping[str, str]]]] = {
@@ -107,11 +106,11 @@ class RequestBuilder:
         self.current: FieldValues = {}
         self.chosen_topic, self.chosen_partition, self.chosen_value = "", 0, ""
 
-    def vary(self, usual: Sequence[T], *rare: T, rate: float = 0.1) -> T:
+    def vary[T](self, usual: Sequence[T], *rare: T, rate: float = 0.1) -> T:
         """Return one of the `usual` values, or at times one of the `rare` ones."""
         return self.rng.choice(rare if rare and self.rng.random() < rate else usual)
 
-    def pick(self, usual: Sequence[T], *wrong: T, rate: float = 0.1) -> T:
+    def pick[T](self, usual: Sequence[T], *wrong: T, rate: float = 0.1) -> T:
         """Choose a random `usual` value, or occasionally a `wrong` one, up to `mistakes_max` times in a request."""
         value = self.vary(usual, *(wrong if self.mistakes < self.mistakes_max else ()), rate=rate)
         self.mistakes += value not in usual
@@ -169,7 +168,7 @@ class RequestBuilder:
     def size(self) -> int:
         return self.rng.choice([1, 1, 1, 2])
 
-    def several(self, draw: Callable[[], T]) -> list[T]:
+    def several[T](self, draw: Callable[[], T]) -> list[T]:
         return list(dict.fromkeys(draw() for _ in range(self.size())))
 
     # -- the values of single fields -----------------------------------------------------------------------------

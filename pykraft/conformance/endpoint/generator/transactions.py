@@ -6,7 +6,7 @@ DescribeTransactions follows each request that may change a transaction.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import ClassVar, Final, TypeAlias
+from typing import ClassVar, Final
 
 from pykraft.conformance.endpoint.apis import TRANSACTIONS_V2_SINCE
 from pykraft.conformance.endpoint.generator import batches
@@ -17,7 +17,7 @@ from pykraft.core.log.batch import TRANSACTIONAL_ATTRIBUTE
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
-_Partition: TypeAlias = tuple[str, int]
+type _Partition = tuple[str, int]
 CHANGES: Final[Mapping[ApiKey, float]] = {
     K.INIT_PRODUCER_ID: 7,
     K.ADD_PARTITIONS_TO_TXN: 14,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import IntEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.common.java.numbers import parse_integer
 from pykraft.common.java.text import is_true, trim
@@ -43,7 +43,7 @@ class EffectiveConfig(NamedTuple):
     source: ConfigSource
 
 
-_Layers: TypeAlias = tuple[tuple[ConfigSource, Mapping[str, str]], ...]
+type _Layers = tuple[tuple[ConfigSource, Mapping[str, str]], ...]
 """The sources of a topic config's default, in the order of precedence."""
 
 CLUSTER_DEFAULT: Final = ConfigResource(ResourceType.BROKER, "")

@@ -7,7 +7,7 @@ from enum import Enum
 from functools import cache
 from pathlib import Path
 from types import MappingProxyType
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
@@ -60,7 +60,7 @@ class ConfigDefinition(msgspec.Struct, frozen=True):
         return value
 
 
-Definitions: TypeAlias = Mapping[str, ConfigDefinition]
+type Definitions = Mapping[str, ConfigDefinition]
 
 
 @cache

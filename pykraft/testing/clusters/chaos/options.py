@@ -6,7 +6,7 @@ import inspect
 import os
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.chaos.evidence import KINDS
 from pykraft.chaos.faults import Seconds, converted
@@ -17,7 +17,7 @@ from pykraft.testing.clusters.chaos.input_template import DEFAULT_TEMPLATE, Inpu
 RESTARTS_MAX: Final = 100
 INSTANCES_MAX: Final = 16
 
-OutputFunction: TypeAlias = Callable[[], str | bytes | Iterable[object]]
+type OutputFunction = Callable[[], str | bytes | Iterable[object]]
 
 
 @dataclass(frozen=True, kw_only=True)

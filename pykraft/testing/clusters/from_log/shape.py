@@ -227,7 +227,7 @@ def _reason_to_drop(resource_type: int, name: str, value: str, release: Release)
     if resource_type == ResourceType.TOPIC:
         try:
             topic_configs(release)[name].parse(value)
-        except (KeyError, ConfigValueError):
+        except KeyError, ConfigValueError:
             return f"that Kafka {release} rejects"
     return None
 

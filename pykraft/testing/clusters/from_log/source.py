@@ -7,7 +7,7 @@ import tempfile
 import zlib
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from pykraft.common.address import AddressError, HostPort
 from pykraft.common.blocking import run_blocking
@@ -23,7 +23,7 @@ from pykraft.toolkit.log.timeline.until import end_of_topic_creation, image_at, 
 if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
 
-LogSource: TypeAlias = "str | os.PathLike[str] | RecordedLog"
+type LogSource = str | os.PathLike[str] | RecordedLog
 """A path that `pykraft.open_log` accepts, an already opened log, or the `HOST:PORT,…` of running controllers."""
 
 _HEAD_BYTES: Final = 1024

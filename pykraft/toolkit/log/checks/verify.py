@@ -308,7 +308,7 @@ class _Replay:
         self.image.offset = first - 1
         try:
             self.fast.apply(values, range(first, first + len(values)), header.leader_epoch)
-        except (ProtocolError, ReplayError):
+        except ProtocolError, ReplayError:
             self.fast.flush()
             return self.image.offset + 1 - first
         return len(values)

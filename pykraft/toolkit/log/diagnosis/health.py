@@ -6,7 +6,7 @@ from collections.abc import Collection, Hashable, Iterator, Sequence
 from copy import copy
 from itertools import chain
 from operator import attrgetter
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pykraft.core.controller.partition_change import active_brokers
 from pykraft.core.image.delta import MetadataDelta
@@ -25,8 +25,6 @@ from pykraft.toolkit.log.diagnosis.unproven_leaders import UnprovenLeaders
 from pykraft.toolkit.log.diagnosis.verdicts import Verdicts
 from pykraft.toolkit.log.timeline.partial_image import UNKNOWN, UNKNOWN_INCARNATION, PartialImage
 from pykraft.toolkit.log.timeline.playback import Entry, Step
-
-T = TypeVar("T")
 
 _PLACEMENT: Final = attrgetter("leader", "replicas", "adding_replicas", "removing_replicas")
 _ROLES: Final = attrgetter("leader", "replicas", "isr", "adding_replicas", "directories")
@@ -269,7 +267,7 @@ def _has_stopped(broker: BrokerRegistration) -> bool:
     return broker.epoch != UNKNOWN and (broker.fenced or broker.in_controlled_shutdown)
 
 
-def _copied(tracker: T) -> T:
+def _copied[T](tracker: T) -> T:
     """Copy a tracker and each of its attributes. Shallow copies suffice, because the dicts' values never change."""
     other = copy(tracker)
     vars(other).update({name: copy(value) for name, value in vars(tracker).items()})

@@ -112,7 +112,7 @@ class Silences:
         """Skip records with these timestamps and return True, if they cannot affect the detection of outages."""
         if epoch != self._epoch or (self._rhythm_ms or OUTAGE_MS_MIN) * MISSED_NO_OPS_MIN > OUTAGE_MS_MIN:
             return False
-        if max(map(sub, times, [self._time_ms, *times])) >= OUTAGE_MS_MIN:
+        if max(map(sub, times, [self._time_ms, *times], strict=False)) >= OUTAGE_MS_MIN:
             return False
         self._time_ms = times[-1]
         return True

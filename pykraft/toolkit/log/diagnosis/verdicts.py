@@ -6,14 +6,9 @@ An export diagnoses the cluster after each of hundreds of changes, and most of t
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
-from typing import Generic, TypeVar
-
-KeyT = TypeVar("KeyT", bound=Hashable)
-VerdictT = TypeVar("VerdictT", bound=Hashable)
-ValueT = TypeVar("ValueT")
 
 
-class Verdicts(Generic[KeyT, VerdictT, ValueT]):
+class Verdicts[KeyT: Hashable, VerdictT: Hashable, ValueT]:
     """Partitions or topics, each with a value, grouped by the verdicts on them. A copy starts without any."""
 
     def __init__(self) -> None:

@@ -166,7 +166,7 @@ class Dump(ABC):
             ):
                 return None
             values = decode_body(batch, 0, header, position).values
-        except (CorruptBatchError, UnreadableError):
+        except CorruptBatchError, UnreadableError:
             return None
         payloads: list[Any] = [*map(self._payloads.of, values)]
         if None in payloads:

@@ -66,7 +66,7 @@ def export_parquet(log: StoredLog, directory: Path, progress: Progress | None = 
                     table = tables[name] = _Table(arrow, parquet, path, type(record.message))
                     unfinished.callback(table.abandon)
                 table.add((record.offset, record.epoch, record.timestamp_ms, record.version), record.message)
-        except (CorruptLogError, RecordError):
+        except CorruptLogError, RecordError:
             _finish(tables.values(), unfinished)
             raise
         _finish(tables.values(), unfinished)

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from ipaddress import IPv4Network, IPv6Network, ip_network
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.core.controller.authorizer import host_text
 from pykraft.toolkit.log.errors import NotALogError
 
-Network: TypeAlias = IPv4Network | IPv6Network
+type Network = IPv4Network | IPv6Network
 _FOR_DOCUMENTATION: Final = IPv6Network("2001:db8::/32")
 """The IPv6 documentation range (RFC 3849), which supplies pseudonyms because no real host is in it."""
 _HOST_BITS: Final = 24

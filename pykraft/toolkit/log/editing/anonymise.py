@@ -138,7 +138,7 @@ class Names:
         """Return a list of `host:count` with pseudonyms for the hosts, or None if the value is no such list."""
         try:
             limits = [(host_text(host), count) for host, count in parse_host_counts(value)]
-        except (ConfigError, ValueError):
+        except ConfigError, ValueError:
             return None
         return ",".join(f"{self._address(host)}:{count}" for host, count in limits)
 

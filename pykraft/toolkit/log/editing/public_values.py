@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.config.values import ConfigType, ConfigValueError
 from pykraft.core.controller.configs.broker_definitions import REPLICATION_QUOTAS, broker_config_synonyms
@@ -15,7 +15,7 @@ from pykraft.core.controller.releases import RELEASES
 from pykraft.core.controller.secrets import is_secret_config
 from pykraft.core.image.model import ResourceType
 
-Definition: TypeAlias = ConfigDefinition | GroupConfigDefinition
+type Definition = ConfigDefinition | GroupConfigDefinition
 
 HARMLESS: Final = re.compile(r"-?\d+(\.\d+)?|true|false")
 _UNVALIDATED_WORD: Final = re.compile(

@@ -34,7 +34,7 @@ def has_messages(segment: Path, *, is_named_as_topic: bool) -> bool:
     kinds: dict[Irregularity, str] = {}
     try:
         values = decode_irregular(header, data[HEADER_SIZE:], kinds.setdefault).values
-    except (ValueError, struct.error):  # The records are compressed, or one is a tombstone.
+    except ValueError, struct.error:  # The records are compressed, or one is a tombstone.
         return is_named_as_topic or bool(header.attributes & ~CONTROL_ATTRIBUTE)
     if header.is_control or (values and values[0].startswith(_FRAME_VERSION)):
         return False

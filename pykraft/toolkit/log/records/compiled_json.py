@@ -8,7 +8,7 @@ from __future__ import annotations
 import base64
 import functools
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pykraft.common.java.numbers import java_double
 from pykraft.protocol.layout import Field, layout
@@ -19,10 +19,8 @@ from pykraft.toolkit.log.records.json_text import string_text
 CACHED_MAX: Final = 65_536
 BOOLEANS: Final = {False: "false", True: "true"}
 
-K = TypeVar("K")
 
-
-class Cached(dict[K, str]):
+class Cached[K](dict[K, str]):
     """A dict that computes missing values with a function, and clears itself at CACHED_MAX entries."""
 
     __slots__ = ("_text_of",)

@@ -37,7 +37,7 @@ def clock(time_ms: int, *, with_day: bool = False, with_ms: bool = False) -> str
 def _second(time_s: int) -> tuple[str, str]:
     try:
         moment = datetime.fromtimestamp(time_s, UTC)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return "timestamp", str(time_s)
     return f"{moment:%Y-%m-%d}", f"{moment:%H:%M:%S}"
 

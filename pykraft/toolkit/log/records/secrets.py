@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -20,8 +20,6 @@ from pykraft.toolkit.log.records.compiled_json import base64_text
 from pykraft.toolkit.log.records.difference import ABSENT
 from pykraft.toolkit.log.records.record_bytes import KIND
 
-Record = TypeVar("Record", bound=Message)
-
 _SECTIONS: Final = ("configs", "scramCredentials")
 _UNKNOWN_RESOURCE: Final = 0
 _RANDOM_KEY_BYTES: Final = 32
@@ -32,7 +30,7 @@ HIDDEN_BYTES: Final = HIDDEN.encode()
 HIDDEN_BASE64: Final = base64_text(HIDDEN_BYTES)
 
 
-def record_without_secrets(record: Record) -> Record:
+def record_without_secrets[Record: Message](record: Record) -> Record:
     """Return a record in which each secret is replaced by HIDDEN. The argument is not changed."""
     if isinstance(record, ConfigRecord):
         is_secret = record.value and is_secret_config(record.resource_type, record.name)

@@ -24,7 +24,7 @@ def tolerant_batch_of(path: Path, data: bytes, at: int, header: BatchHeader, pos
         kinds: dict[Irregularity, str] = {}
         try:
             batch = decode_irregular(header, data[at + HEADER_SIZE : at + header.size], kinds.setdefault)
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             raise strict from None
         if not kinds or any(kind.is_rejected for kind in kinds):
             raise

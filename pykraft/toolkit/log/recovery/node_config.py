@@ -66,7 +66,7 @@ def _contradiction(config: KafkaConfig, metas: Mapping[Path, MetaProperties], pr
     for directory in sorted(directories - metas.keys()):
         try:
             other = read_meta_properties(directory)
-        except (OSError, LogStateError):
+        except OSError, LogStateError:
             continue
         if other is not None and other.cluster_id != surveyed_meta.cluster_id:
             return f"its directory {directory} is of another cluster"

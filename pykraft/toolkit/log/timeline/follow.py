@@ -70,7 +70,7 @@ class _Tail:
                         self._epochs.append(logged.batch.header.leader_epoch)
                     self._last, place = logged, logged.end
                     yield logged
-            except (DamagedLogError, NotALogError, FileNotFoundError):
+            except DamagedLogError, NotALogError, FileNotFoundError:
                 if failed_at == place:
                     raise
                 failed_at = place  # The files may have changed while they were read.

@@ -6,7 +6,7 @@ import heapq
 import logging
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.common.spelling import nearest
 from pykraft.core.image.fast_forward import PartitionStep
@@ -79,7 +79,7 @@ class ChangedPartition(NamedTuple):
     is_listed: bool = True
 
 
-Candidate: TypeAlias = Change | ChangedPartition | EarlyChange
+type Candidate = Change | ChangedPartition | EarlyChange
 """A change that some selection shows, with all that `selected_change` needs to decide."""
 
 

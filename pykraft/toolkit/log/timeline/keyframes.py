@@ -10,7 +10,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.image.detached import copied_image
@@ -30,7 +30,7 @@ KEPT_PARTITIONS_MAX: Final = 2_000_000
 KEYFRAMES_MIN: Final = 4
 
 
-Observer: TypeAlias = Callable[[int, Entry, MetadataImage], None]
+type Observer = Callable[[int, Entry, MetadataImage], None]
 """A callback for each replayed change, with the number of its step, the change, and the image after it."""
 
 

@@ -14,7 +14,7 @@ from functools import cache, partial
 from itertools import islice, takewhile
 from pathlib import Path
 from types import MappingProxyType
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -46,9 +46,9 @@ log = logging.getLogger(__name__)
 PARTITION: Final = slice(3, 23)
 """The slice of an encoded PartitionRecord that holds the partition id and the topic id."""
 
-Batches: TypeAlias = Callable[[BatchLocation], Iterable[LoggedBatch]]
+type Batches = Callable[[BatchLocation], Iterable[LoggedBatch]]
 """A function that yields a log's batches from a given position on, for example while the log still grows."""
-Watch: TypeAlias = Callable[[Iterable[LoggedBatch], MetadataImage], Iterable[LoggedBatch]]
+type Watch = Callable[[Iterable[LoggedBatch], MetadataImage], Iterable[LoggedBatch]]
 """A wrapper around the batch iterator that sees every replayed batch, even one that changes nothing."""
 
 
@@ -79,7 +79,7 @@ class Step(NamedTuple):
         return self.offsets.get(partition.to_bytes(4, "big", signed=True) + topic_id, self.offset)
 
 
-Entry: TypeAlias = Step | list[PartitionStep]
+type Entry = Step | list[PartitionStep]
 """One item of a replay: a Step, or, for speed, a list of consecutive partition changes outside a transaction."""
 
 

@@ -71,7 +71,7 @@ def _resolved(point: Point, end: Callable[[], End]) -> int | datetime:
         if _TIME_OF_DAY.fullmatch(point):
             return _nearest_day(time.fromisoformat(point), _EPOCH + end().timestamp_ms * _MILLISECOND)
         return _resolved(datetime.fromisoformat(point), end)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise PointError(
             f"{point!r} is neither an offset nor a time such as 2024-05-01T12:00:00Z, 12:00:00 or -10m"
         ) from None

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum, StrEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -24,7 +24,7 @@ UNKNOWN_OFFSET: Final = -1
 MUTATION_RATE: Final = "controller_mutation_rate"
 _SCRAM_MECHANISMS: Final = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 
-Facts: TypeAlias = dict[str, dict[str, str]]
+type Facts = dict[str, dict[str, str]]
 """Observed values as {subject: {key: value}}, where a subject is, for example, a topic or a broker."""
 
 

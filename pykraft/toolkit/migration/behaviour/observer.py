@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 import trio
 
@@ -64,8 +64,7 @@ _FUTURE_EPOCH: Final = 2**31 - 1
 _DENIED: Final = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 _TRANSIENT: Final = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 
-T = TypeVar("T")
-Partitions: TypeAlias = dict[str, list[int]]
+type Partitions = dict[str, list[int]]
 
 
 class Target(NamedTuple):
@@ -419,5 +418,5 @@ async def _list_offsets(node: NodeClient, partitions: Partitions, found: Mapping
                     found[topic.name].offsets[partition.partition_index] = partition.offset
 
 
-def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
+def _batches[T](items: Sequence[T]) -> Iterator[Sequence[T]]:
     return (items[start : start + TOPICS_PER_REQUEST_MAX] for start in range(0, len(items), TOPICS_PER_REQUEST_MAX))

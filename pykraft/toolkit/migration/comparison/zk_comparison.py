@@ -9,7 +9,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 from msgspec.structs import replace
@@ -29,7 +29,7 @@ FIRST_PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 0.5
 """The longest pause before differing znodes are read again. The pause doubles until it reaches this."""
 _ENCRYPTED_FIELD: Final = "encryptedPassword"
-Compare: TypeAlias = Callable[[MetadataImage], list[ZkOperation]]
+type Compare = Callable[[MetadataImage], list[ZkOperation]]
 
 
 async def missing_operations(

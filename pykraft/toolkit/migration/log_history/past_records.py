@@ -58,7 +58,7 @@ async def whole_history(
             return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end, earlier, earlier_from)
     except FetchError as error:
         raise NodeRequestError(f"the history of the metadata log cannot be read: {error}") from error
-    except (CopyError, LogError, ProtocolError, OSError):
+    except CopyError, LogError, ProtocolError, OSError:
         return None
 
 

@@ -48,7 +48,7 @@ async def possibly_deleted_credentials(port: ZooKeeperPort, image: MetadataImage
         if (migration := await get_data(port, paths.MIGRATION)) is None:
             return None
         return [key for key in await _lacking_credentials(port, image, migration.stat.czxid) if key not in image.scram]
-    except (RequestFailedError, ZnodeError):
+    except RequestFailedError, ZnodeError:
         return None
 
 
@@ -59,7 +59,7 @@ async def _has_trace_of_deletion(port: ZooKeeperPort, image: MetadataImage) -> b
         since_zxid = migration.stat.czxid
         has_changed_user = bool(await _lacking_credentials(port, image, since_zxid))
         return has_changed_user or await _has_new_topic(port, image, since_zxid)
-    except (RequestFailedError, ZnodeError):
+    except RequestFailedError, ZnodeError:
         return True
 
 

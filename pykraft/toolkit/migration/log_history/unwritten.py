@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import NO_LEADER_CHANGE, ResourceType
@@ -26,7 +26,7 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from pykraft.protocol.uuids import Uuid
 from pykraft.zookeeper import paths
 
-Subject: TypeAlias = Uuid | str | tuple[Type, ...]
+type Subject = Uuid | str | tuple[Type, ...]
 """What a record changes in ZooKeeper: a topic id, a topic name, or the types of ZooKeeper write that it causes."""
 
 _ACLS: Final = Type.UPDATE_ACL, Type.DELETE_ACL

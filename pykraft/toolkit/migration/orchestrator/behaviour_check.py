@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -47,7 +47,7 @@ CONFIRM_S: Final = 10.0
 """How long a difference must persist to be reported, since a restarted broker may briefly lack metadata."""
 CONFIRM_PAUSE_S: Final = 2.0
 UNREACHABLE_ID: Final = f"{Code.NOT_COMPARED}:unreachable"
-ReadTopicIds: TypeAlias = Callable[[ZooKeeperPort], Awaitable[dict[str, str]]]
+type ReadTopicIds = Callable[[ZooKeeperPort], Awaitable[dict[str, str]]]
 
 
 class Occasion(Enum):

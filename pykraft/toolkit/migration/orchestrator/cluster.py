@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, Self, TypeAlias, TypeVar
+from typing import Final, Self
 
 import msgspec
 import trio
@@ -85,10 +85,9 @@ DAY_S: Final = 86_400
 CATCH_UP_S: Final = 60.0
 """How long after its restart a broker may be outside the ISR of a recreated topic without a warning."""
 
-T = TypeVar("T")
-Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
+type Connect = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
-ReadPartitions: TypeAlias = Callable[[ZooKeeperPort, Mapping[int, KafkaConfig]], Awaitable[list[partitions.Partition]]]
+type ReadPartitions = Callable[[ZooKeeperPort, Mapping[int, KafkaConfig]], Awaitable[list[partitions.Partition]]]
 
 
 class _Comparison(msgspec.Struct, frozen=True):
@@ -628,7 +627,7 @@ def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:
     return _from_file(plan, directory, "zk_tls_config_file", ZooKeeperSecurity.of) or ZooKeeperSecurity.of({})
 
 
-def _from_file(plan: Plan, directory: Path, key: str, make: Callable[[KafkaConfig], T]) -> T | None:
+def _from_file[T](plan: Plan, directory: Path, key: str, make: Callable[[KafkaConfig], T]) -> T | None:
     """Read the properties file named by the plan's `key`, and return `make(config)`, or None if the key is unset.
 
     Raises PlanError with the file and the key.

@@ -187,7 +187,7 @@ async def _differences(cluster: AgentsCluster) -> list[Finding]:
     """Return the blocking differences from the cluster's baseline, or none if this host cannot query the cluster."""
     try:
         return blockers(await cluster.review(Occasion.DRY_RUN))
-    except (NodeRequestError, ZooKeeperError):
+    except NodeRequestError, ZooKeeperError:
         return []
 
 

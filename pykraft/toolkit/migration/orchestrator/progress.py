@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -14,7 +14,7 @@ SIGN_OF_LIFE_S: Final = 30.0
 _FURTHER_FINDINGS: Final = re.compile(r"[\d,]+ further findings?")
 _CATCH_UP: Final = re.compile(r"(?<=partitions: )(?s:.*)|\d+(?= (partitions|records))|[\d,]+ changes?\b")
 
-Reporter: TypeAlias = Callable[[str], None]
+type Reporter = Callable[[str], None]
 """Receives progress messages."""
 
 

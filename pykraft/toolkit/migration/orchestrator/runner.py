@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import msgspec
 import trio
@@ -85,7 +85,7 @@ class ApprovalRequest(NamedTuple):
     is_irreversible: bool
 
 
-Approver: TypeAlias = Callable[[ApprovalRequest], Awaitable[bool]]
+type Approver = Callable[[ApprovalRequest], Awaitable[bool]]
 """A callback that asks for approval of a change, and returns whether it was given."""
 
 

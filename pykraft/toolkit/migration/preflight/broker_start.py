@@ -55,7 +55,7 @@ def _config(data: bytes | None) -> Mapping[str, object]:
     """Return the config in a znode as a broker reads it: the config is empty unless the JSON has such an object."""
     try:
         content = json.loads(first_json_value(data or b"") or b"")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     config = content.get("config") if isinstance(content, dict) else None
     return config if isinstance(config, dict) else {}

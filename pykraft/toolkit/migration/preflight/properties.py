@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -53,8 +53,6 @@ from pykraft.toolkit.migration.settings.setting_readers import (
     ZOOKEEPER_CONNECT,
 )
 from pykraft.zookeeper import paths
-
-T = TypeVar("T")
 
 REMOVED_AUTHORIZER: Final = "kafka.security.auth.SimpleAclAuthorizer"
 _ABOUT_A_KEY: Final = (Code.CONTROLLER_SETTING, Code.CONTROLLER_VALUE, Code.BROKERS_DIFFER, Code.NOT_THE_SAME)
@@ -432,7 +430,7 @@ _START_CHECKS: Final[Mapping[str | None, tuple[start_checks.Check, ...]]] = {
 }
 
 
-def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | None]) -> dict[str, T]:
+def _each[T](files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | None]) -> dict[str, T]:
     """Apply `read` to each file's config, skipping None results and errors, which `_check_file` reports."""
     found = {}
     for name, config in files.items():

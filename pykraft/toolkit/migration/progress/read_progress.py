@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -13,9 +13,6 @@ from pykraft.zookeeper.port import Op, OpResult, ReadError, ReadRequest, ReadRes
 
 REPORT_INTERVAL_S: Final = 5.0
 READS_PER_STEP: Final = 5_000
-
-Request = TypeVar("Request")
-Result = TypeVar("Result")
 
 
 class ReportingPort:
@@ -46,7 +43,7 @@ class ReportingPort:
     async def multi_pipelined(self, multis: Sequence[Sequence[Op]]) -> list[list[OpResult] | ZooKeeperError]:
         return await self._port.multi_pipelined(multis)
 
-    async def _in_steps(
+    async def _in_steps[Request, Result](
         self, read: Callable[[Sequence[Request]], Awaitable[list[Result]]], requests: Sequence[Request], noun: str
     ) -> list[Result]:
         results: list[Result] = []

@@ -6,7 +6,7 @@ Before `pykraft migration run` goes on after such a wait, it makes the checks ag
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import trio
 
@@ -15,15 +15,13 @@ REUSE_S_MAX: Final = 30.0
 REUSED_SHARE: Final = 0.25
 """The share of a wait's duration so far for which a result is reused, so that a short wait is hardly prolonged."""
 
-T = TypeVar("T")
-
 
 def reuse_s(waited_s: float) -> float:
     """Return how old a result may be in a wait that has lasted this long."""
     return min(REUSE_S_MAX, REUSED_SHARE * waited_s)
 
 
-class SlowRead(Generic[T]):
+class SlowRead[T]:
     """The last result of one check."""
 
     def __init__(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import trio
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ POLL_INTERVAL_S: Final = 1.0
 SLOW_CHECKS_PAUSE_S_MAX: Final = 30.0
 """The longest pause before slow checks that have failed are repeated. The pause doubles until it reaches this."""
 
-ReadFacts: TypeAlias = Callable[[Callable[[str], None] | None], Awaitable[StatusFacts]]
+type ReadFacts = Callable[[Callable[[str], None] | None], Awaitable[StatusFacts]]
 """A function that reads a migration's status.
 
 Its argument is a callback for progress messages, or None to skip the slow checks, which read all of ZooKeeper.

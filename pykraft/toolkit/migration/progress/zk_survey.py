@@ -6,7 +6,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import trio
 from msgspec.structs import replace
@@ -53,7 +53,7 @@ class StoredMetadata(NamedTuple):
     tokens: Sequence[str]
 
 
-ReadStored: TypeAlias = Callable[[ZooKeeperPort], Awaitable[StoredMetadata]]
+type ReadStored = Callable[[ZooKeeperPort], Awaitable[StoredMetadata]]
 
 
 def zookeeper(

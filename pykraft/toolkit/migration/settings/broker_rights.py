@@ -56,7 +56,7 @@ def principal_at(broker: Connection, node: Connection, certificate: bytes | None
     text = config.get(config.key_for(principals.RULES_KEY, broker.listener), "DEFAULT")
     try:
         return principals.principal_of(certificate, principals.principal_rules(text))
-    except (HandshakeError, ImportError, SecurityError, ValueError):
+    except HandshakeError, ImportError, SecurityError, ValueError:
         return None
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.common.wording import some
 from pykraft.config.errors import ConfigError, UnknownValueError
@@ -37,7 +37,7 @@ from pykraft.toolkit.migration.settings.setting_readers import (
     is_zookeeper_key,
 )
 
-Check: TypeAlias = Callable[[str, KafkaConfig], Iterable[Finding]]
+type Check = Callable[[str, KafkaConfig], Iterable[Finding]]
 """Yields the findings about the file with this name and these settings. Raises ConfigError, UnknownValueError."""
 
 NO_START: Final = "correct it: Kafka does not start"

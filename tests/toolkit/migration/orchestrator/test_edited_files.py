@@ -1,5 +1,6 @@
 """Runs and rollbacks of simulated nodes whose properties files an operator has edited."""
 
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -66,10 +67,8 @@ class Operator:
 
         options = {"reporter": report, "approver": approve_all, "timeout_s": DEADLINE_S}
         outcome = None
-        try:
+        with suppress(KeyboardInterrupt):
             outcome = self._with_cluster(lambda cluster: migrate(cluster, goal, **options), accept).outcome
-        except* KeyboardInterrupt:
-            pass
         return outcome
 
     def modes(self):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -144,10 +144,8 @@ class Deaths:
         """Restart the orchestrator each time it is killed, and return the outcome of the run that finishes."""
         code: Outcome | None = None
         while code is None:
-            try:
+            with suppress(KilledError):
                 code = trio.run(lambda: self._cluster.orchestrate(phases, execute=self.execute, connect=self.connect))
-            except* KilledError:
-                pass
         return code
 
 

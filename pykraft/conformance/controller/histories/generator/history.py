@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import (
@@ -20,7 +20,6 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.uuids import Uuid
 
-T = TypeVar("T")
 BROKERS: Final = 5
 LONGEST_TOPIC_NAME: Final = 249
 TIMEOUT_MS: Final = 60_000
@@ -148,15 +147,15 @@ class History:
         """Return True with the given probability."""
         return self.rng.random() < probability
 
-    def some(self, options: Sequence[T], most: int) -> list[T]:
+    def some[T](self, options: Sequence[T], most: int) -> list[T]:
         """Return between one and `most` different options, or none if there are none."""
         return self.rng.sample(options, min(len(options), self.rng.randint(1, most)))
 
-    def shuffled(self, options: Sequence[T]) -> list[T]:
+    def shuffled[T](self, options: Sequence[T]) -> list[T]:
         """Return a new list of the options in random order."""
         return self.rng.sample(options, len(options))
 
-    def deal(self, deck: str, options: Sequence[T]) -> T:
+    def deal[T](self, deck: str, options: Sequence[T]) -> T:
         """Return a random option. Calls with the same `deck` return every option before they repeat one."""
         if not self._decks.get(deck):
             self._decks[deck] = self.shuffled(range(len(options)))

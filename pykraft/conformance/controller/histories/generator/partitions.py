@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -21,7 +21,6 @@ from pykraft.protocol.messages import alter_partition_request as alteration
 from pykraft.protocol.messages import list_partition_reassignments_request as listing
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
 
-T = TypeVar("T")
 RECOVERY_SINCE_VERSION: Final = 1
 ELECTION_TYPES_SINCE_VERSION: Final = 1
 FIXED_FACTOR_SINCE_VERSION: Final = 1
@@ -30,7 +29,7 @@ ISR_MISTAKES: Final = 12
 """The number of mistakes among which `any_invalid_isr_change` takes turns."""
 
 
-def _by_topic(entries: Iterable[tuple[Partition, T]]) -> list[tuple[TopicImage, list[T]]]:
+def _by_topic[T](entries: Iterable[tuple[Partition, T]]) -> list[tuple[TopicImage, list[T]]]:
     """Group the entries of a request by the topic of their partition, keeping their order."""
     grouped: dict[str, tuple[TopicImage, list[T]]] = {}
     for partition, entry in entries:

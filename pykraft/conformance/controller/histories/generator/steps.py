@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.conformance.controller.histories.generator import access, brokers, configs, partitions, topics
 from pykraft.conformance.controller.histories.generator.history import History
 
-Action: TypeAlias = Callable[[History], Awaitable[None]]
+type Action = Callable[[History], Awaitable[None]]
 REPLICATION: Final[Mapping[Action, int]] = {
     brokers.any_heartbeat: 12,
     brokers.any_revival: 9,

@@ -204,7 +204,9 @@ class Rewind:
         if len(self._bits_by_tail) >= SHARED_MAX:
             self._bits_by_tail.clear()
             self._usual_tails = {_TAIL(NO_OP_VALUE)}
-        bits = self._bits_by_tail[tail] = sum(compress(_BITS.values(), map(ne, _VALUES(record), _UNCHANGED)))
+        bits = self._bits_by_tail[tail] = sum(
+            compress(_BITS.values(), map(ne, _VALUES(record), _UNCHANGED, strict=True))
+        )
         if bits | _USUAL_BITS == _USUAL_BITS:
             self._usual_tails.add(tail)
         if record.leader != NO_LEADER:

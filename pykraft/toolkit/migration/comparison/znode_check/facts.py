@@ -6,7 +6,7 @@ from base64 import b64encode
 from collections.abc import Collection, Mapping
 from enum import IntEnum, StrEnum
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import quote
 
 from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
@@ -57,9 +57,9 @@ SENT: Final = (*SENT_PARTITIONS, Aspect.LIVE_BROKER)
 MECHANISMS: Final = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 DEFAULT: Final = "<default>"
 
-Key: TypeAlias = tuple[Aspect, str]
-Facts: TypeAlias = dict[Key, object]
-Differences: TypeAlias = dict[Key, tuple[object, object]]
+type Key = tuple[Aspect, str]
+type Facts = dict[Key, object]
+type Differences = dict[Key, tuple[object, object]]
 """The expected and the actual value of each metadata entry that differs. None means that the entry is missing."""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -32,7 +32,7 @@ ELECTIONS_PER_REQUEST_MAX: Final = 2_000
 RESTORE_TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 0.25
 
-Read: TypeAlias = Callable[[], Awaitable[list[Partition]]]
+type Read = Callable[[], Awaitable[list[Partition]]]
 
 _HARMLESS: Final = (ErrorCode.NONE, ErrorCode.ELECTION_NOT_NEEDED, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 

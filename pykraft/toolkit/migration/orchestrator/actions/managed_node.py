@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -27,7 +27,7 @@ FETCH_TIMEOUT_S: Final = 60.0
 COMMAND_TIMEOUT_S: Final = 900.0
 GENERATED_ID: Final = -1
 
-Execute: TypeAlias = Callable[[str], Awaitable[int]]
+type Execute = Callable[[str], Awaitable[int]]
 """Runs a command line and returns its exit code."""
 
 

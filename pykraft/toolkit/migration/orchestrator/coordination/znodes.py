@@ -8,7 +8,7 @@ it has to increase the version number in the JSON key `format`.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -24,7 +24,6 @@ ROOT: Final = "/pykraft-migration"
 LOCK: Final = f"{ROOT}/conductor"
 REPORTS: Final = f"{ROOT}/nodes"
 
-Content = TypeVar("Content", bound=msgspec.Struct)
 
 _FIELDS: Final = msgspec.json.Decoder(dict[str, object])
 
@@ -113,7 +112,7 @@ def encode(content: SharedState | LockOwner | AgentReport) -> bytes:
     return msgspec.json.encode({"format": FORMAT_VERSION, **msgspec.to_builtins(content)})
 
 
-def decode(path: str, data: bytes | None, kind: type[Content]) -> Content:
+def decode[Content: msgspec.Struct](path: str, data: bytes | None, kind: type[Content]) -> Content:
     """Decode a znode's JSON into the struct `kind`; no data counts as `{}`. Raises FormatVersionError, ZnodeError."""
     try:
         fields = decode_json(data or b"{}", _FIELDS.decode)

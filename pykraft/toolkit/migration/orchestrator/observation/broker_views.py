@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from pykraft.client.quorum import NodeClient, NodeRequestError
 from pykraft.common.partitions import by_topic
@@ -33,9 +33,8 @@ _DEBUGGING_REPLICA: Final = -2
 """The replica id for ListOffsets to which followers respond too, and which gets the log end offset."""
 _LATEST: Final = -1
 
-T = TypeVar("T")
-PartitionKey: TypeAlias = tuple[str, int]
-Listeners: TypeAlias = Mapping[int, Mapping[str, Listener]]
+type PartitionKey = tuple[str, int]
+type Listeners = Mapping[int, Mapping[str, Listener]]
 
 
 class PartitionView(NamedTuple):
@@ -101,7 +100,7 @@ class ListeningBrokers:
         """
         return await self._query(broker_id, _controller_ids, bool)
 
-    async def _query(
+    async def _query[T](
         self, broker_id: int, query: Callable[[NodeClient], Awaitable[T]], is_complete: Callable[[T], bool]
     ) -> T:
         """Run a query at each listener of a broker until a result is complete, since permissions may differ.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.polling import async_poll
@@ -27,8 +27,8 @@ CHANGE_IN_FLIGHT_S: Final = 3.0
 """How long a broker's config must differ from the log before it counts, since the config may just have changed."""
 _QUERY_INTERVAL_S: Final = 0.5
 
-ReadImage: TypeAlias = Callable[[], Awaitable[MetadataImage]]
-ReadOverrides: TypeAlias = Callable[[int, Sequence[str]], Awaitable[Facts]]
+type ReadImage = Callable[[], Awaitable[MetadataImage]]
+type ReadOverrides = Callable[[int, Sequence[str]], Awaitable[Facts]]
 """Asks a broker for the configs that the given topics override, and omits the topics that it does not describe."""
 
 
