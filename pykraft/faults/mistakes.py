@@ -10,6 +10,7 @@ import inspect
 import os
 import sys
 import traceback
+from annotationlib import Format
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import wraps
 from inspect import Parameter
@@ -47,9 +48,14 @@ def _is_list_of(kind: type, value: object) -> bool:
     return isinstance(value, Iterable)
 
 
+def _signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Return a function's signature, even if the user's annotations name what only a type checker imports."""
+    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+
+
 def _takes_one_argument(value: Any) -> bool:
     try:
-        inspect.signature(value, follow_wrapped=False).bind(None)
+        _signature(value, follow_wrapped=False).bind(None)
     except TypeError:
         return False
     except ValueError:  # A built-in function has no signature.
@@ -158,7 +164,7 @@ def _signature_advice(function: Callable[..., Any], args: Sequence[Any], names: 
 
     `names` are the valid keywords, and `unknown` are the invalid keywords that the caller passed.
     """
-    parameters = inspect.signature(function).parameters
+    parameters = _signature(function).parameters
     slips = ((name, meant) for name in unknown if (meant := nearest(name, names)))
     hint = next((f"did you mean {meant}{unit_note(name, meant)}? " for name, meant in slips), "")
     usage = _usage(function)
@@ -180,7 +186,7 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
     is_users = _is_from_users_code(error)
     if is_users and not isinstance(error, PykraftError):
         return
-    signature = inspect.signature(function)
+    signature = _signature(function)
     parameters = signature.parameters
     names = [name for name, own in parameters.items() if name != "self" and own.kind is not own.VAR_KEYWORD]
     unknown = [name for name in kwargs if name not in names]
@@ -210,7 +216,7 @@ def _usage(function: Callable[..., Any]) -> str:
     """Format a function's signature for an error message, such as `produce(topic, value, key=…)`."""
     arguments = [
         name if parameter.default is parameter.empty and parameter.kind is not parameter.KEYWORD_ONLY else f"{name}=…"
-        for name, parameter in inspect.signature(function).parameters.items()
+        for name, parameter in _signature(function).parameters.items()
         if name != "self" and parameter.kind is not parameter.VAR_KEYWORD
     ]
     return f"{function.__name__}({', '.join(arguments)})"
@@ -241,7 +247,7 @@ def explained(function: FunctionT) -> FunctionT:
         except Exception as error:
             explain(error, function, args, kwargs)
             if isinstance(error, PykraftError) and _is_in_event_loop() and not _is_from_users_code(error):
-                bound = inspect.signature(function).bind(*args, **kwargs)
+                bound = _signature(function).bind(*args, **kwargs)
                 bound.apply_defaults()
                 timeout_s = bound.arguments.get("timeout_s")
                 if isinstance(timeout_s, int | float) and 0 < timeout_s <= real_time.monotonic() - begun_s:

@@ -104,6 +104,20 @@ def test_an_exception_from_a_callback_decorated_with_mock_patch_propagates_uncha
         c.read(patched)
 
 
+def test_a_users_annotations_may_name_what_only_a_type_checker_imports(c):
+    class Tagged(testing.SimulatedBroker):
+        def tag(self, name: Unimported):  # noqa: F821 - as with an import under TYPE_CHECKING
+            pass
+
+    def is_never(request: Unimported):  # noqa: F821
+        return False
+
+    with pytest.raises(testing.FaultError, match="did you mean name"):
+        Tagged.__new__(Tagged).tag(nme=7)
+    with pytest.raises(PykraftError, match="Vote"):
+        c.wait_request("Vote", when=is_never, timeout_s=0)
+
+
 def test_a_simulated_broker_subclass_keeps_its_own_exceptions_and_gets_hints_for_keyword_typos():
     class Tagged(testing.SimulatedBroker):
         def tag(self, name):
