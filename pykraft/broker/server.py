@@ -140,7 +140,7 @@ def start_servers(loop: BackgroundLoop, brokers: Sequence[BrokerServer]) -> None
     """Start the brokers in `loop`, and wait until they listen. Raises SimulatedBrokerError if one cannot."""
     try:
         loop.start(*(broker.serve_in_group for broker in brokers))
-    except ExceptionGroup as errors:  # After `except*`, Python 3.11.2 would wrap the new error in a group.
+    except ExceptionGroup as errors:
         ended_before_start = all(isinstance(cause, RuntimeError) for cause in root_causes(errors))
         failed = next((each.state for each in brokers if each.state.failure), None)
         if failed is None or not ended_before_start:

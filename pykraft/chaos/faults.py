@@ -11,7 +11,6 @@ import inspect
 import math
 import re
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import Annotated, Any, ClassVar, Final, Literal, get_args
 
 import msgspec
@@ -620,7 +619,7 @@ class On(Lasting, frozen=True, kw_only=True):
         return {**({} if self.for_s is None else {"for_s": self.for_s}), **self.rule}
 
 
-FAULTS: Final[Mapping[str, type[Fault]]] = MappingProxyType({
+FAULTS: Final[Mapping[str, type[Fault]]] = frozendict({
     each.name: each
     for each in (
         Kill, ShutDown, PowerOff, Restart, Start, RollingRestart, AddBroker, RemoveBroker, KillController, FailLogDir,
@@ -630,7 +629,7 @@ FAULTS: Final[Mapping[str, type[Fault]]] = MappingProxyType({
         KillInCommit, ExpireSessions, Rebalance,
     )
 })  # fmt: skip
-STEPS: Final[Mapping[str, type[Fault]]] = MappingProxyType(
+STEPS: Final[Mapping[str, type[Fault]]] = frozendict(
     {**FAULTS, **{kind.name: kind for kind in (On, RestartApplication, PauseApplication)}}
 )
 """The fault classes that a step of a schedule can use, by name."""

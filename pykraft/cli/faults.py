@@ -6,7 +6,6 @@ import argparse
 import json
 from collections.abc import Mapping
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
@@ -25,7 +24,7 @@ class Command(NamedTuple):
     request: str
     summary: str
     example: str = ""
-    arguments: Mapping[str, dict[str, Any]] = MappingProxyType({})
+    arguments: Mapping[str, dict[str, Any]] = frozendict()
 
 
 BROKER: Final = {"broker": {"type": int, "metavar": "ID", "help": "broker id"}}

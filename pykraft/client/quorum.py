@@ -10,7 +10,6 @@ import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from functools import partial
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
@@ -74,7 +73,7 @@ class QuorumFacts(NamedTuple):
     high_watermark: int
     voters: dict[int, int]
     observers: dict[int, int]
-    last_fetch_ms: Mapping[int, int] = MappingProxyType({})
+    last_fetch_ms: Mapping[int, int] = frozendict()
     now_ms: int = -1
 
 

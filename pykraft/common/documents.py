@@ -43,11 +43,10 @@ _LONG_NUMBER: Final = b"0" * (NUMBER_DIGITS_MAX + 1)
 _SMALLEST_LONG_NUMBER: Final = 10**NUMBER_DIGITS_MAX
 
 # Every closing quote is optional, so that a string without an end is scanned only once.
-# The groups are atomic, since Python 3.11.2 otherwise keeps the start of a failed possessive repetition.
 _TOML_STRING_OR_COMMENT: Final = (
-    r'"""(?>[^"\\]|\\(?s:.)|"(?!""))*+"{0,5}'
-    r"|'''(?>[^']|'(?!''))*+'{0,5}"
-    r'|"(?>[^"\\\n]|\\.)*+"?'
+    r'"""(?:[^"\\]|\\(?s:.)|"(?!""))*+"{0,5}'
+    r"|'''(?:[^']|'(?!''))*+'{0,5}"
+    r'|"(?:[^"\\\n]|\\.)*+"?'
     r"|'[^'\n]*+'?"
     r"|#.*"
 )

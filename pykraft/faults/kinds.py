@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from pykraft.common.documents import DocumentError, DocumentLimitError, decode_toml
@@ -251,4 +250,4 @@ CRASH: Final = Kind(
     },
 )
 
-KINDS: Final[Mapping[str, Kind]] = MappingProxyType({kind.name: kind for kind in (ON, ON_ZOOKEEPER, ON_DISK, CRASH)})
+KINDS: Final[Mapping[str, Kind]] = frozendict({kind.name: kind for kind in (ON, ON_ZOOKEEPER, ON_DISK, CRASH)})

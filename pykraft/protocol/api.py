@@ -8,7 +8,6 @@ from __future__ import annotations
 import functools
 import importlib
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from pykraft.protocol.api_tables import APIS, MODULES, RECORDS, ApiKey
@@ -71,14 +70,14 @@ def release_apis(release: str) -> Mapping[ApiKey, ApiSpec]:
         found[ApiKey(key)] = ApiSpec(
             ApiKey(key), name, lowest, highest, None if flexible < 0 else flexible, frozenset(listeners), unstable
         )
-    return MappingProxyType(found)
+    return frozendict(found)
 
 
 @functools.cache
 def record_versions(release: str) -> Mapping[str, tuple[int, int]]:
     """The lowest and highest version of each metadata record of a release, by class name; UnsupportedVersionError for
     a release that is not known."""
-    return MappingProxyType(dict(_as_of(release, RELEASE_RECORDS)))
+    return frozendict(_as_of(release, RELEASE_RECORDS))
 
 
 def _as_of[K: (int, str), V](release: str, changes: Mapping[str, Mapping[K, V | None]]) -> list[tuple[K, V]]:

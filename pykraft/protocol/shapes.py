@@ -75,8 +75,7 @@ def pattern(marks: Iterable[tuple[int, int]], size: int) -> bytes:
     for at, byte in marks:
         found += _gap(at - end) + re.escape(bytes((byte,)))
         end = at + 1
-    # The group is atomic, since Python 3.11.2 otherwise keeps the start of a failed possessive repetition.
-    return b"(?>%s%s)++" % (found, _gap(size - end))
+    return b"(?:%s%s)++" % (found, _gap(size - end))
 
 
 def _gap(size: int) -> bytes:

@@ -38,7 +38,6 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from itertools import product
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -111,7 +110,7 @@ def start_pykraft(*options: str) -> Iterator[Started]:
 
 
 @contextmanager
-def start_kafka(version: str, settings: Mapping[str, str] = MappingProxyType({})) -> Iterator[Started]:
+def start_kafka(version: str, settings: Mapping[str, str] = frozendict()) -> Iterator[Started]:
     """Run Kafka's controller and brokers, all started at the same time."""
     cluster_id, options = new_cluster_id(), (*JVM_OPTIONS, *AS_INSTALLED)
     extra = {"authorizer.class.name": None, **settings}

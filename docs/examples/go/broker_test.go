@@ -1,14 +1,9 @@
 package example
 
-import (
-	"context"
-	"testing"
-)
+import "testing"
 
 func startBroker(t *testing.T, p *Pykraft, id int) {
-	ctx, stop := context.WithCancel(context.Background())
-	t.Cleanup(stop)
-	go RunBroker(ctx, p.ClusterID, p.BrokerProperties(id))
+	go RunBroker(t.Context(), p.ClusterID, p.BrokerProperties(id))
 }
 
 func TestBrokerRetriesItsRegistration(t *testing.T) {

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cache
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from pykraft.core.image.metadata_version import (
@@ -662,7 +661,7 @@ _FEATURES_4_0: Final = (
 )
 _STREAMS: Final = FeatureRange(STREAMS_VERSION, 0, 1)
 _FEATURES_4_2: Final = (*_FEATURES_4_0, FeatureRange(SHARE_VERSION, 0, 1), _STREAMS)
-_FEATURES: Final[Mapping[Release, tuple[FeatureRange, ...]]] = MappingProxyType(
+_FEATURES: Final[Mapping[Release, tuple[FeatureRange, ...]]] = frozendict(
     {
         Release(3, 4): (_metadata_versions(_V.IBP_3_0_IV1, _V.IBP_3_4_IV0),),
         Release(3, 5): (_metadata_versions(_V.IBP_3_0_IV1, _V.IBP_3_5_IV2),),
@@ -700,7 +699,7 @@ EVERY_FEATURE: Final = tuple(
 @cache
 def _controller_apis(release: Release) -> Mapping[ApiKey, tuple[int, int]]:
     patch = next(known for known in api.releases() if known.startswith(f"{release}."))
-    return MappingProxyType(
+    return frozendict(
         {
             key: (spec.min_version, spec.max_version - spec.latest_version_unstable)
             for key, spec in sorted(api.release_apis(patch).items())

@@ -83,6 +83,8 @@ def _copied(value: Any, done: dict[int, tuple[object, object]]) -> Any:
             result = _copied(dict(value), done).items()
         case MappingProxyType():
             result = MappingProxyType(_copied(dict(value), done))
+        case frozendict():
+            result = frozendict(_copied(dict(value), done))
         case Iterator():
             result = iter([_copied(each, done) for each in value])
         case tuple():

@@ -9,7 +9,6 @@ Source: raft/src/main/java/org/apache/kafka/raft/EpochState.java and its impleme
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from types import MappingProxyType
 from typing import ClassVar, Final
 
 import msgspec
@@ -24,7 +23,7 @@ OBSERVER_SESSION_TIMEOUT_MS: Final = 300_000
 OBSERVERS_MAX: Final = 10_000
 
 type Endpoints = Mapping[str, Endpoint]
-_NO_ENDPOINTS: Final[Endpoints] = MappingProxyType({})
+_NO_ENDPOINTS: Final[Endpoints] = frozendict()
 
 
 class UnattachedState(msgspec.Struct):

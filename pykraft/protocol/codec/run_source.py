@@ -86,7 +86,6 @@ def reader(shaped: Shaped) -> str:
     read = {part.field.attr: _read(part) for part in shaped.parts}
     arguments = ", ".join(read.get(field.attr) or default_source(field) for field in layout(shaped.cls))
     made = f"{shaped.cls.__name__}({arguments})"
-    # A loop: before Python 3.12 a comprehension is a call, which costs an array of ten a twentieth of its time.
     return f"""\
 rows = Packer(">{_with_counts(fmt)}").iter_unpack
 
@@ -95,17 +94,11 @@ def read(data, p, n):
     q = p + n * {shaped.size}
     run = data[p:q]
     if len(run) == n * {shaped.size}{same}:
-        found = []
-        for ({variables}) in rows(run):
-            found.append({made})
-        return found, q
+        return [{made} for ({variables}) in rows(run)], q
 
 
 def read_run(run):
-    found = []
-    for ({variables}) in rows(run):
-        found.append({made})
-    return found
+    return [{made} for ({variables}) in rows(run)]
 
 
 both = read, read_run

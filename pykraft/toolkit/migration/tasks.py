@@ -22,7 +22,7 @@ async def background_tasks() -> AsyncIterator[trio.Nursery]:
             yield nursery
             nursery.cancel_scope.cancel()
         return
-    except BaseExceptionGroup as group:  # Not except*: before Python 3.11.4 it wraps a raised error in a new group.
+    except BaseExceptionGroup as group:
         errors = [each for each in root_causes(group) if not isinstance(each, trio.Cancelled)]
         if len(errors) != 1 or not isinstance(errors[0], Exception):
             raise

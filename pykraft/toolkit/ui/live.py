@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from multiprocessing.connection import Connection
-from types import MappingProxyType
 from typing import Any, Final
 
 import trio
@@ -31,7 +30,7 @@ from pykraft.toolkit.ui.serve import Read, UiEndpoint, serve_page
 from pykraft.transport import BlockingConnection, FrameError
 
 ANSWER_WAIT_S: Final = 2.0
-PAGES: Final = MappingProxyType({"Cluster": "?", "Requests": "?page=requests"})
+PAGES: Final = frozendict({"Cluster": "?", "Requests": "?page=requests"})
 
 
 class LivePages:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile
-from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
 from pykraft.common import collector, real_time
@@ -61,7 +60,7 @@ class Reading:
     `is_done` is set at the file's end or after an error. `problem` describes the error, if there was one.
     """
 
-    def __init__(self, name: str, others: Mapping[str, str] = MappingProxyType({})) -> None:
+    def __init__(self, name: str, others: Mapping[str, str] = frozendict()) -> None:
         """Start tracking the progress of reading a log or journal, whose display name is `name`.
 
         `others` maps the titles of the navigation tabs to their URLs.

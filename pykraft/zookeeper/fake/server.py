@@ -5,6 +5,8 @@ result codes, counters of sequential znodes, ephemeral znodes, access lists, ses
 faults: a lost connection before or after a request was applied, an expired session, NO_AUTH for a znode, delays.
 """
 
+from __future__ import annotations
+
 import enum
 import threading
 from collections.abc import Callable, Iterable, Sequence

@@ -22,6 +22,7 @@ INNER = attrgetter("inner")
         (dict.values, list),
         (dict.items, dict),
         (MappingProxyType, dict),
+        (lambda inner: frozendict(inner=inner), itemgetter("inner")),
         (lambda inner: iter([inner]), next),
         (lambda inner: (inner,), itemgetter(0)),
         (NamedTuple("Row", [("inner", dict)]), INNER),

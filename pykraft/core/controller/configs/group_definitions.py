@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 import msgspec
@@ -203,7 +202,7 @@ def check_group_configs(
     static: Mapping[str, str],
     group: str,
     configs: Mapping[str, str],
-    existing: Mapping[str, str] = MappingProxyType({}),
+    existing: Mapping[str, str] = frozendict(),
 ) -> None:
     """Validate a group's new configs against the bounds in the controller's `static` configs.
 

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from enum import Enum
 from functools import cache
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -79,7 +78,7 @@ def definitions(resource: Literal["broker", "topic"], release: Release) -> Defin
                 tuple(map(_synonym, details.split())) if resource == "topic" else (),
                 internal == "true",
             )
-    return MappingProxyType(found)
+    return frozendict(found)
 
 
 def broker_definitions(release: Release) -> Definitions:

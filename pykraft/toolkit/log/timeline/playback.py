@@ -13,7 +13,6 @@ from contextlib import suppress
 from functools import cache, partial
 from itertools import islice, takewhile
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -69,7 +68,7 @@ class Step(NamedTuple):
     election: LeaderChangeMessage | None
     image: MetadataImage
     voters: VoterSet | None = None
-    offsets: Mapping[bytes, int] = MappingProxyType({})
+    offsets: Mapping[bytes, int] = frozendict()
     """The offsets of a new topic's PartitionRecords, keyed by the encoded partition id and topic id."""
     may_lack_partitions: bool = False
     """Whether the topics that this step creates may lack partitions, because the log is an incomplete text excerpt."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from types import MappingProxyType
 from typing import Final
 
 import trio
@@ -149,7 +148,7 @@ class AgentsCluster(PlannedCluster):
     own: ManagedNode | None = None
     step_failure = ""
     """The error of the last step that this process has tried as the orchestrator, or an empty string."""
-    _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
+    _last_reports: Mapping[int, AgentReport] = frozendict()
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
         """Read the cluster's state, and forget this process's failed step if another process is the orchestrator."""

@@ -14,7 +14,7 @@ class BrokerTest {
         try (var pykraft = new Pykraft(data)) {
             pykraft.post("/on", Map.of("api", "BrokerRegistration", "error", "REQUEST_TIMED_OUT", "times", 2));
 
-            try (var broker = new Broker(pykraft.clusterId(), pykraft.brokerProperties(7))) {
+            try (var _ = new Broker(pykraft.clusterId(), pykraft.brokerProperties(7))) {
                 pykraft.get("/brokers?id=7&wait_s=30");
             }
 
@@ -29,7 +29,7 @@ class BrokerTest {
             int before = leaderEpoch(pykraft);
             pykraft.post("/kill_leader", Map.of());
 
-            try (var broker = new Broker(pykraft.clusterId(), pykraft.brokerProperties(7))) {
+            try (var _ = new Broker(pykraft.clusterId(), pykraft.brokerProperties(7))) {
                 pykraft.get("/brokers?id=7&wait_s=30");
             }
 
