@@ -11,8 +11,8 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.error import HTTPError
-from urllib.parse import urlsplit
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener, url2pathname
+from urllib.parse import unquote, urlsplit
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener
 
 import jwt
 import msgspec
@@ -158,7 +158,7 @@ class ProviderKeys:
     def _read(self) -> list[_Key]:
         try:
             if self._scheme == "file":
-                data = read_bytes(Path(url2pathname(urlsplit(self._url).path)), FILE_BYTES_MAX)
+                data = read_bytes(Path(unquote(urlsplit(self._url).path)), FILE_BYTES_MAX)
             else:
                 data = self._fetch()
             members = decode_json(as_utf8(data, "the key set"), msgspec.json.Decoder(_KeySet).decode).keys

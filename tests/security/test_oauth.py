@@ -94,6 +94,14 @@ def test_claims_and_key_sets_beyond_the_json_limits_are_rejected(tmp_path, withi
         ProviderKeys(SecuritySettings(KafkaConfig.of({URL_KEY: path.as_uri()}), "CONTROLLER"), {})
 
 
+@pytest.mark.parametrize("start", ["file:", "file://", "file:///"])
+def test_a_key_set_is_read_from_a_file_url_with_any_number_of_slashes(tmp_path, start):
+    settings = bearer_cases.listener_settings(tmp_path, {}, [public_key("ec")])
+    urls = {key: start + url.removeprefix("file://") for key, url in settings.items() if key.endswith(URL_KEY)}
+    assert urls
+    assert principal_of(settings | urls, message(token())) == "ann"
+
+
 def test_the_allow_unverified_settings_control_the_audience_and_issuer_checks(tmp_path):
     def principal(settings):
         given = bearer_cases.listener_settings(tmp_path, settings, [public_key("ec")])
