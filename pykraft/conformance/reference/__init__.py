@@ -70,4 +70,4 @@ def load_reference(kind: str, name: str) -> Report:
 def packed(report: Report) -> bytes:
     """Return a report as gzipped JSON without titles and sources. The same report always gives the same bytes."""
     bare = replace(report, cases=[replace(each, title="", source="") for each in report.cases])
-    return gzip.compress(msgspec.json.encode(bare), mtime=0)
+    return gzip.compress(msgspec.json.encode(bare), compresslevel=9, mtime=0)

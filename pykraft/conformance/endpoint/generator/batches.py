@@ -88,7 +88,7 @@ def xerial(pieces: Iterable[bytes]) -> bytes:
 
 CODECS: Final[Mapping[str, tuple[int, Callable[[bytes], bytes]]]] = {
     "none": (0, bytes),
-    "gzip": (1, lambda data: gzip.compress(data, mtime=0)),
+    "gzip": (1, lambda data: gzip.compress(data, compresslevel=9, mtime=0)),
     "snappy": (2, lambda data: xerial([data[:9], data[9:]])),
     "lz4": (3, lz4),
     "zstd": (4, lambda data: bytes(cramjam.zstd.compress(data))),
