@@ -21,7 +21,8 @@ pytestmark = [pytest.mark.oracle, pytest.mark.timeout(900)]
 ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "docs/examples"
 FAULT = re.compile(r'^.*[pP]ost\("/(on|kill_leader)".*\n', re.MULTILINE)
-DOWNLOAD_FAILED = re.compile(r"Could not (transfer|resolve|find) |could not be resolved|Failed to read artifact")
+DOWNLOAD_FAILED = re.compile(r"\[ERROR].*(Could not (transfer|resolve|find) |could not be resolved|to read artifact)")
+"""Only an error counts, because Maven also warns of an optional file that a repository does not serve."""
 DOWNLOAD_ATTEMPTS = 3
 
 
