@@ -29,16 +29,20 @@ def process(*words: str) -> Iterator[dict[str, Any]]:
 
 
 def live(controller: pykraft.testing.Controller, address: str) -> None:
-    """Run a simulated broker that reaches the controller through `address`, until it is unfenced."""
+    """Run a simulated broker that reaches the controller through `address`, from its start to its shutdown.
+
+    The controlled shutdown ends with a response. A broker that is only cancelled may leave a heartbeat without one.
+    """
     host, _, port = address.rpartition(":")
     broker = SimulatedBroker(2, controller.cluster_id, (host, int(port)), fetches=False)
     with running([broker]):
-        controller.wait_event("broker_unfenced", broker_id=2)
+        broker.wait_unfenced(TIMEOUT_S)
+        broker.shut_down(TIMEOUT_S)
 
 
 @pytest.fixture(scope="module")
 def journal(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A journal of a broker's startup, written by `pykraft record`."""
+    """A journal of a broker's startup and shutdown, written by `pykraft record`."""
     path = tmp_path_factory.mktemp("record") / "journal"
     with (
         pykraft.testing.controller() as controller,
