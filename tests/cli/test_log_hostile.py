@@ -233,7 +233,7 @@ def test_serve_refuses_an_invalid_meta_properties(tmp_path: Path, properties: by
     assert "meta.properties" in refused("serve", str(tmp_path / "data"))
 
 
-@pytest.mark.parametrize("until", ["9" * 5_000, "-1", "٣", "soon"])
+@pytest.mark.parametrize("until", ["9" * 5_000, "-1", "٣", "soon", "24:00"])
 def test_the_until_option_refuses_a_value_that_is_neither_an_offset_nor_a_time(until: str) -> None:
     assert "is neither an offset nor a time" in refused("image", f"--until={until}", str(CONTROLLER_DATA))
 
