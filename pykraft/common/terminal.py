@@ -12,6 +12,8 @@ import io
 import os
 import re
 import sys
+import threading
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final, TextIO
@@ -114,6 +116,8 @@ def guarded_output() -> Iterator[None]:
     }
     for name, guard in guards.items():
         setattr(sys, name, guard)
+    if "stderr" in guards and guards["stderr"].unguarded is sys.__stderr__:
+        _print_tracebacks_without_colours()
     try:
         yield
     finally:
@@ -122,6 +126,27 @@ def guarded_output() -> Iterator[None]:
                 setattr(sys, name, guard.unguarded)
                 with suppress(OSError):
                     guard.flush()
+
+
+def _print_tracebacks_without_colours() -> None:
+    """Replace Python's default hooks for uncaught exceptions, because the guard would escape their colours."""
+
+    def in_thread(failure: threading.ExceptHookArgs) -> None:
+        if failure.exc_type is not SystemExit:
+            sys.stderr.write(f"Exception in thread {(failure.thread or threading.current_thread()).name}:\n")
+            traceback.print_exception(failure.exc_value)
+
+    def unraisable(failure: sys.UnraisableHookArgs) -> None:
+        subject = "" if failure.object is None else f" {failure.object!r}"
+        sys.stderr.write(f"{failure.err_msg or 'Exception ignored in'}:{subject}\n")
+        traceback.print_exception(failure.exc_value)
+
+    if sys.excepthook is sys.__excepthook__:
+        sys.excepthook = traceback.print_exception
+    if threading.excepthook is threading.__excepthook__:
+        threading.excepthook = in_thread
+    if sys.unraisablehook is sys.__unraisablehook__:
+        sys.unraisablehook = unraisable
 
 
 @contextmanager

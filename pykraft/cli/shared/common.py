@@ -122,6 +122,7 @@ class Parser(argparse.ArgumentParser):
     """The parser of every command: lists subcommands when none is given, and suggests fixes for misspellings."""
 
     def __init__(self, **settings: Any) -> None:
+        settings["color"] = False  # `guarded_output` would escape the colours.
         super().__init__(**settings)
         self.formatter_class = HelpFormatter
         self.source: str | None = None
