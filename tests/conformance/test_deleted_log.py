@@ -13,6 +13,7 @@ from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from tests.conformance.controller_runs import CASES, RELEASE, run_case
 from tests.conformance.irregular_logs import batch
+from tests.support.snapshots import served_snapshot
 from tests.support.waiting import async_until
 
 LEADER_CHANGE = b"\0\0\0\2"
@@ -28,9 +29,8 @@ def node():
 
 
 def latest_snapshot(node):
-    """Return the id of the node's latest snapshot, with an end offset of 0 if there is none."""
-    names = (path.stem.split("-") for path in node.data_directory.rglob("0*.checkpoint"))
-    return SnapshotId(*max(((int(offset), int(epoch)) for offset, epoch in names), default=(0, 0)))
+    """Return the id of the latest snapshot that the node serves, with an end offset of 0 if there is none."""
+    return SnapshotId(*served_snapshot(node) or (0, 0))
 
 
 def delete_unread_records(node, monkeypatch):
