@@ -13,6 +13,7 @@ from pykraft.common.address import HostPort
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers
 from tests.support import waiting
+from tests.support.snapshots import served_snapshot
 
 until = partial(waiting.until, deadline_s=15.0, poll_s=0.01)
 
@@ -69,7 +70,7 @@ def test_a_new_broker_begins_by_fetching_the_snapshot(monkeypatch: pytest.Monkey
     monkeypatch.setattr(snapshots, "CHECK_INTERVAL_MS", 1)
     with controller(metadata_log_max_record_bytes_between_snapshots=1) as c, simulated_brokers(c) as [first]:
         first.create_topic("orders", 3, 1)
-        until(lambda: any(c.data_directory.glob("*/*.checkpoint")), "there is a snapshot")
+        until(lambda: served_snapshot(c), "the controller serves a snapshot")
         with simulated_brokers(c, [7]) as [late]:
             assert c.requests("FetchSnapshot", broker=7)
             assert set(late.leaders.values()) == {2}
