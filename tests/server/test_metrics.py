@@ -30,7 +30,7 @@ HELLO: Final = ApiVersionsRequestData(client_software_name="a", client_software_
 
 
 async def measured(nursery: trio.Nursery, folder: Path, **properties: str) -> tuple[Node, str]:
-    """Start a controller, with a fake ZooKeeper if `properties` are given. Return it and its metrics address."""
+    """Start a controller, with a fake ZooKeeper if `properties` name one. Return it and its metrics address."""
     ready: dict[str, Any] = {}
 
     def emit(event: str, **fields: object) -> None:
@@ -38,7 +38,7 @@ async def measured(nursery: trio.Nursery, folder: Path, **properties: str) -> tu
             ready.update(fields)
 
     config = ControllerConfig.from_properties(properties)
-    zookeeper = FakeZooKeeper().client if properties else None
+    zookeeper = FakeZooKeeper().client if "zookeeper.connect" in properties else None
     settings = NodeSettings(folder, port=0, cluster_id=CLUSTER_ID, metrics=("127.0.0.1", 0), zookeeper=zookeeper)
     node = await nursery.start(run_node, config, settings, emit)
     return node, ready["metrics"]
@@ -72,7 +72,8 @@ async def read(address: str) -> dict[tuple[str, str], float]:
 
 
 async def test_metrics_report_controller_gauges_and_request_counts(nursery: trio.Nursery, tmp_path: Path) -> None:
-    node, address = await measured(nursery, tmp_path)
+    # Without NoOpRecords, so that the log still ends where it did at the scrape.
+    node, address = await measured(nursery, tmp_path, **{"metadata.max.idle.interval.ms": "0"})
     async with connected(node) as client:
         for _ in range(3):
             await client.ask(HELLO)
