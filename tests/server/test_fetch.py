@@ -43,7 +43,9 @@ def partition(response: Any) -> Any:
 
 
 @pytest.mark.parametrize("version", [13, 14, 15, 16, 17])
-async def test_an_observer_reads_the_log_from_its_start(node: Node, version: int) -> None:
+async def test_an_observer_reads_the_log_from_its_start(nursery: trio.Nursery, version: int) -> None:
+    # Without NoOpRecords, which a Fetch can return before they are committed.
+    node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
     request = fetch(node, 0)
     if version < 15:
         request.replica_id, request.replica_state = 7, ReplicaState()
