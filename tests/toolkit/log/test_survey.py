@@ -1,12 +1,15 @@
 """Tests `pykraft log survey`, which summarizes a node's data directories in a file for `log recover`."""
 
+import errno
 import fcntl
 import gzip
 import json
+import os
 import shutil
 import stat
 import subprocess
 import zipfile
+from functools import partial
 from itertools import accumulate, groupby
 from pathlib import Path
 
@@ -169,3 +172,50 @@ def test_leader_epoch_boundaries_are_found_through_the_index_without_a_full_segm
     ends = [*accumulate(len([*run]) for _, run in groupby(epochs))]
     segment, is_torn = read_segment(index.with_suffix(".log"), lambda _: pytest.fail("read whole"), is_trusted=True)
     assert (segment.runs, is_torn) == (tuple(zip([0, *ends], ends, sorted({*epochs}), strict=False)), False)
+
+
+def lock(directory, monkeypatch):
+    """Make a directory unreadable, which its mode does not do for root."""
+
+    def refuse(read, path="."):
+        if not isinstance(path, int) and Path(path).resolve() == directory.resolve():
+            raise PermissionError(errno.EACCES, "Permission denied", str(path))
+        return read(path)
+
+    for name in "scandir", "listdir":
+        monkeypatch.setattr(os, name, partial(refuse, getattr(os, name)))
+
+
+@pytest.fixture
+def disks(brokers):
+    """Put broker 1's data directory into `disks`, beside a second one."""
+    write_meta_properties(
+        write_replica(Path("disks/second"), "b-0", topic_id("b"), [], []).parent,
+        MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", 1),
+    )
+    Path("b1").rename("disks/first")
+
+
+SEARCHES = ["survey disks --to=one", "recover disks b2 --to=one --node-id=9"]
+
+
+@pytest.mark.parametrize("command", SEARCHES)
+@pytest.mark.parametrize("unreadable", ["disks/second", "disks/first/a-0.0123456789abcdef-delete"])
+def test_a_directory_that_cannot_be_read_is_not_left_out(command, unreadable, disks, monkeypatch):
+    Path(unreadable).mkdir(exist_ok=True)
+    lock(Path(unreadable), monkeypatch)
+    code, _, error = log_command(*command.split())
+    assert (code, unreadable in error, "Permission denied" in error, Path("one").exists()) == (2, True, True, False)
+
+
+def test_the_lost_and_found_directory_of_a_file_system_need_not_be_readable(disks, monkeypatch):
+    Path("disks/lost+found").mkdir()
+    lock(Path("disks/lost+found"), monkeypatch)
+    assert json.loads(output_of("survey", "disks", "--to=one", "--json"))["replicas"] == 2
+
+
+@pytest.mark.parametrize("command", SEARCHES)
+def test_a_search_for_data_directories_that_reaches_its_limit_is_an_error(command, disks, monkeypatch):
+    monkeypatch.setattr("pykraft.toolkit.log.recovery.data_directories.SEARCHED_DIRECTORIES_MAX", 2)
+    code, _, error = log_command(*command.split())
+    assert (code, "more than 2 directories" in error, Path("one").exists()) == (2, True, False)

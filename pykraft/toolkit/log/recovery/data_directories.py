@@ -47,8 +47,19 @@ def data_directories(top: Path) -> Iterator[Path]:
 
 
 def searched_directories(top: Path) -> Iterator[tuple[Path, list[str]]]:
-    """Yield `top` and the directories below it with the names of their files, but none inside a data directory."""
-    for _, (directory, below, names) in zip(range(SEARCHED_DIRECTORIES_MAX), os.walk(top), strict=False):
+    """Yield `top` and the directories below it with the names of their files, but none inside a data directory.
+
+    Raises RecoveryError if the search is incomplete, because a recovery would then lack a disk.
+    """
+    remedy = "name each data directory or survey itself"
+
+    def refuse(error: OSError) -> None:
+        if Path(error.filename).name != "lost+found":  # Only root can read that directory of a file system.
+            raise RecoveryError(f"{error.filename} cannot be searched: {error.strerror}. Repair that, or {remedy}")
+
+    for count, (directory, below, names) in enumerate(os.walk(top, onerror=refuse) if is_dir(top) else (), 1):
+        if count > SEARCHED_DIRECTORIES_MAX:
+            raise RecoveryError(f"{shown_path(top)} has more than {SEARCHED_DIRECTORIES_MAX:,} directories: {remedy}")
         below.sort()
         if META_PROPERTIES in names:
             below.clear()
@@ -111,7 +122,8 @@ def _segment_bytes(data: Path) -> int:
 
 
 def _warn_of_deleted(data: Path, shown: str) -> None:
-    if names := sorted(path.name for path in data.glob("*-delete") if any(path.glob("*.log"))):
+    deleted = filter(is_dir, data.glob("*-delete"))
+    if names := sorted(path.name for path in deleted if any(name.endswith(".log") for name in os.listdir(path))):
         warn_once(
             f"{shown} has copies that do not count, because Kafka removes them at its start:"
             f" {some(names, NAMES_SHOWN_MAX)}. If one may have the last copy of messages that you need, change its"
