@@ -30,13 +30,18 @@ async def start(nursery: trio.Nursery, folder: Path, node_id: int, **options: An
 
 
 async def join(nursery: trio.Nursery, folder: Path, node_id: int, known: Node) -> Node:
-    """Start an auto-joining controller with `known` as its bootstrap server, and wait until it is a voter."""
+    """Start an auto-joining controller with `known` as its bootstrap server, and wait until it is a voter.
+
+    This includes the commit of the new voter set, before which the leader rejects another change.
+    """
     options = {
         "controller_quorum_bootstrap_servers": known.address,
         "controller_quorum_auto_join_enable": True,
     }
     node = await start(nursery, folder, node_id, **options)
     await until(lambda: is_voter(node))
+    end_offset = node.log.end_offset
+    await until(lambda: (node.services.quorum.high_watermark or 0) >= end_offset)
     return node
 
 
