@@ -26,6 +26,8 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.server.migration import broker_channels
 from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.toolkit.replay.server import RecordedMetadata
+from tests.server.channels import is_sending
+from tests.support.waiting import async_until
 
 TOPIC = bytes(15) + b"\x21"
 ANSWERS: dict[ApiKey, type[Any]] = {
@@ -117,6 +119,10 @@ class Cluster:
         assert delta is not None
         self.channels.publish_delta(self.image, delta, 6)
 
+    async def settle(self) -> None:
+        """Wait until the controller has read all responses. Until then, a request that the broker has stays queued."""
+        await async_until(lambda: not is_sending(self.channels), deadline_s=30)
+
 
 @asynccontextmanager
 async def running() -> AsyncIterator[Cluster]:
@@ -207,6 +213,7 @@ async def test_an_overflowing_queue_is_replaced_by_full_metadata(monkeypatch: py
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)
         await cluster.broker.wait_for(lambda: len(cluster.broker.received) == 2)
+        await cluster.settle()
         cluster.broker.silent = True
         for _ in range(50):
             cluster.publish(shrink())
@@ -434,7 +441,7 @@ async def test_a_returning_broker_gets_the_requests_up_to_its_fencing_only_if_th
         channels, received = cluster.channels, cluster.broker.received
         channels.publish_full(cluster.image, 6)
         await cluster.broker.wait_for(lambda: len(received) == 2)
-        await wait_all_tasks_blocked(0.05)
+        await cluster.settle()
         cluster.publish(
             PartitionChangeRecord(partition_id=0, topic_id=TOPIC, leader=-1),
             BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=10, fenced=1),
