@@ -39,6 +39,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Create, SetData
 from pykraft.zookeeper.znodes import ZnodeError
 from tests.core.migration.migrating_controller import make
 from tests.server.client import connected, envelope, heartbeat, registration
+from tests.support.waiting import async_until
 
 CLUSTER_ID = "X-9PC9aZTaKjyjLnbX3gmA"
 HELLO = ApiVersionsRequestData(client_software_name="a", client_software_version="1")
@@ -356,8 +357,9 @@ async def test_simulated_brokers_in_zookeeper_mode_migrate(
     for broker in brokers:
         await nursery.start(broker.serve)
     for broker in brokers:
-        await trio.to_thread.run_sync(broker.wait, lambda each: each.leaders and each.partitions)
-        assert broker.live_brokers == {1, 2}
+        await trio.to_thread.run_sync(
+            broker.wait, lambda each: each.leaders and each.partitions and each.live_brokers == {1, 2}
+        )
         assert broker.leaders == {("t", 0): 1}
         assert broker.partitions["t", 0].isr == [1, 2]
-    assert "Broker 1 rejected LeaderAndIsr: STALE_BROKER_EPOCH" in caplog.text
+    await async_until(lambda: "Broker 1 rejected LeaderAndIsr: STALE_BROKER_EPOCH" in caplog.text, deadline_s=60)
