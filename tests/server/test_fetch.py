@@ -31,7 +31,8 @@ from pykraft.protocol.record_frame import decode_record
 from pykraft.server.node import Node
 from pykraft.server.quorum.driver import FETCHES_AT_ONCE
 from pykraft.testing import serve_controller
-from tests.server.client import connected, fetch, register
+from tests.server.client import DEADLINE_S, connected, fetch, register
+from tests.support.waiting import async_until
 
 TOPIC = "__cluster_metadata"
 
@@ -76,7 +77,9 @@ async def test_fetch_version_12_gets_invalid_request_as_in_kafka(node: Node) -> 
         assert (await client.ask(request, 12)).error_code == ErrorCode.INVALID_REQUEST
 
 
-async def test_a_fetch_at_the_log_end_waits_for_an_append(node: Node) -> None:
+async def test_a_fetch_at_the_log_end_waits_for_an_append(nursery: trio.Nursery) -> None:
+    # Without NoOpRecords, which a Fetch can return before they are committed.
+    node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
     async with connected(node) as observer, connected(node) as broker:
         end = partition(await observer.ask(fetch(node, 0))).high_watermark
         received: list[Any] = []
@@ -84,9 +87,9 @@ async def test_a_fetch_at_the_log_end_waits_for_an_append(node: Node) -> None:
         async def wait() -> None:
             received.append(partition(await observer.ask(fetch(node, end, max_wait_ms=9_000))))
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(wait)
-            await trio.testing.wait_all_tasks_blocked()
+        async with trio.open_nursery() as fetching:
+            fetching.start_soon(wait)
+            await async_until(lambda: bool(node.services.quorum._waiting), deadline_s=DEADLINE_S)
             epoch = await register(broker, node)
         result = received[0]
         assert result.records
