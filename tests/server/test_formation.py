@@ -69,6 +69,7 @@ def addresses():
 def impatient(monkeypatch):
     monkeypatch.setattr(leader_watch, "PATIENCE_S_MIN", 0)
     monkeypatch.setattr(leader_watch, "CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr(leader_watch, "REPEAT_S_MIN", 0.5)
 
 
 async def origin(directory, *words):
@@ -84,6 +85,15 @@ class Run:
 
     def named(self, name):
         return [fields for event, fields in self.events if event == name]
+
+    async def no_leader(self, text):
+        """Wait for a `no_leader` event with `text` in its reason. An earlier one may only say "no response yet"."""
+
+        def found():
+            return [each for each in self.named("no_leader") if text in each["reason"]]
+
+        await until(found)
+        return found()[0]
 
     async def stop(self):
         self.scope.cancel()
@@ -210,8 +220,7 @@ async def test_force_standalone_recovers_an_auto_joined_quorum_from_a_single_sur
     file = [SERVERS + ",".join(addresses.values()), AUTO_JOIN]
     async with cluster(tmp_path, addresses) as start:
         runs = {node_id: start(node_id, *file) for node_id in (2, 3)}
-        await until(lambda: runs[2].named("no_leader"))
-        assert f"{addresses[1]} (Connection refused)" in runs[2].named("no_leader")[0]["reason"]
+        await runs[2].no_leader(f"{addresses[1]} (Connection refused)")
         assert not any(run.named("ready") or run.named("broker_refused") for run in runs.values())
         await runs[3].stop()
         with pytest.raises(StorageError, match="was waiting for other controllers"):
@@ -228,10 +237,8 @@ async def test_force_standalone_recovers_an_auto_joined_quorum_from_a_single_sur
         await origin(tmp_path / "1", f"--voters=1@{addresses[1]}")
     async with cluster(tmp_path, addresses) as start:
         alone = start(1, "--standalone")
-        await until(lambda: alone.named("no_leader"))
-        [event] = alone.named("no_leader")
+        event = await alone.no_leader(f"voter 2 at {addresses[2]} (Connection refused)")
         assert (event["voters"], event["waiting_for"]) == ([1, 2, 3], [2, 3])
-        assert f"voter 2 at {addresses[2]} (Connection refused)" in event["reason"]
         assert "pykraft log recover" in event["reason"]
         await alone.stop()
         for words in (["--force-standalone"], []):
@@ -273,10 +280,9 @@ async def test_a_voter_with_a_different_cluster_id_is_reported_without_flooding_
     static = f"--voters=1@{addresses[1]},2@{addresses[2]}"
     caplog.set_level("INFO")
     async with cluster(tmp_path, addresses) as start:
-        first, _ = start(1, static), start(2, static, "--cluster-id=BBBBBBBBBBBBBBBBBBBBBA")
-        await until(lambda: first.named("no_leader"))
-    reason = first.named("no_leader")[0]["reason"]
-    assert f"voter 2 at {addresses[2]} (INCONSISTENT_CLUSTER_ID)" in reason
+        first, second = start(1, static), start(2, static, "--cluster-id=BBBBBBBBBBBBBBBBBBBBBA")
+        reason = (await first.no_leader(f"voter 2 at {addresses[2]} (INCONSISTENT_CLUSTER_ID)"))["reason"]
+        await second.no_leader(f"voter 1 at {addresses[1]} (INCONSISTENT_CLUSTER_ID)")
     assert "cluster.id" in reason
     assert "log recover" not in reason
     assert caplog.text.count("Ignoring an inconsistent response") == 2
