@@ -243,6 +243,7 @@ async def test_an_operation_that_times_out_in_the_queue_runs_only_its_timeout_ca
         clients.start_soon(writer.write, writes(config("a")))
         await trio.testing.wait_all_tasks_blocked()
         clients.start_soon(late)
+        await trio.testing.wait_all_tasks_blocked()  # The timeout counts from the moment the operation is queued.
         await trio.sleep(0.02)
         harness.gate.set()
     assert writer.heartbeats.session(7) is not None
