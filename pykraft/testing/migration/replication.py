@@ -140,9 +140,11 @@ class FromImage:
         if node_id not in self._catching_up or (controller := self._leader()) is None:
             return
         versions = {
-            leader_id: server_of(broker).channel.version(ApiKey.ALTER_PARTITION)
+            leader_id: version
             for leader_id, broker in brokers.items()
             if leader_id != node_id and broker.running
+            # A broker that has just started has no version yet, so its partitions are left to a later call.
+            if (version := server_of(broker).channel.usable_version(ApiKey.ALTER_PARTITION)) is not None
         }
         requests = read_in_thread(controller, partial(isr_expansions, broker_id=node_id, versions=versions))
         # The controller commits requests that arrive together as one change, of which it tells every broker once.
