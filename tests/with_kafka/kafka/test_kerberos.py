@@ -83,20 +83,37 @@ def test_a_cluster_whose_zookeeper_and_broker_require_kerberos_reaches_dual_writ
             "dual write",
             deadline_s=DEADLINE_S,
         )
-        trio.run(create_topic, broker.address, kerberos)
+        trio.run(create_topics, controller.address, broker.address, kerberos)
         trio.run(check_zookeeper, zookeeper, kerberos)
 
 
-async def create_topic(broker, kerberos):
-    """Create a topic and wait until the broker knows it, which proves that the controller can reach the broker."""
+async def create_topics(controller, broker, kerberos):
+    """Create a topic at the controller, which must then reach the broker, and a second one through the broker.
+
+    The order matters. At its first UpdateMetadata from a KRaft controller, a broker drops the requests that it is
+    forwarding to the former one, without a response. Source: NodeToControllerRequestThread.maybeResetNetworkClient.
+    """
     security = ClientSecurity.of_client({"security.protocol": "SASL_PLAINTEXT", **kerberos})
-    async with connected(broker, DEADLINE_S, security) as node:
-        request = CreateTopicsRequestData([CreatableTopic("orders", 1, 1)], timeout_ms=DEADLINE_S * 1000)
-        create = partial(node.ask, request, CreateTopicsResponseData)
-        await async_poll(create, DEADLINE_S, until=lambda response: not response.topics[0].error_code)
-        describe = partial(node.ask, MetadataRequestData(topics=None), MetadataResponseData)
-        response = await async_poll(describe, DEADLINE_S, until=lambda response: response.topics)
-        assert [topic.name for topic in response.topics] == ["orders"]
+    async with connected(controller, DEADLINE_S) as direct, connected(broker, DEADLINE_S, security) as node:
+        await create_topic(direct, "first")
+        await wait_topics(node, {"first"})
+        await create_topic(node, "orders")
+        await wait_topics(node, {"first", "orders"})
+
+
+async def create_topic(node, name):
+    request = CreateTopicsRequestData([CreatableTopic(name, 1, 1)], timeout_ms=DEADLINE_S * 1000)
+    create = partial(node.ask, request, CreateTopicsResponseData)
+    response = await async_poll(create, DEADLINE_S, until=lambda response: not response.topics[0].error_code)
+    assert not response.topics[0].error_code
+
+
+async def wait_topics(broker, names):
+    async def known():
+        response = await broker.ask(MetadataRequestData(topics=None), MetadataResponseData)
+        return {topic.name for topic in response.topics}
+
+    assert await async_poll(known, DEADLINE_S, until=lambda found: found == names) == names
 
 
 async def check_zookeeper(connect, kerberos):
