@@ -208,6 +208,21 @@ def test_a_directory_that_cannot_be_read_is_not_left_out(command, unreadable, di
     assert (code, unreadable in error, "Permission denied" in error, Path("one").exists()) == (2, True, True, False)
 
 
+@pytest.mark.parametrize("command", SEARCHES)
+def test_a_data_directory_behind_a_symbolic_link_is_not_left_out(command, disks):
+    Path("disks/second").rename("mounted")
+    Path("disks/second").symlink_to("../mounted")
+    code, _, error = log_command(*command.split())
+    assert (code, "disks/second is a symbolic link" in error, Path("one").exists()) == (2, True, False)
+
+
+def test_a_symbolic_link_that_hides_no_data_directory_is_ignored(disks):
+    Path("logs").mkdir()
+    Path("disks/logs").symlink_to("../logs")
+    Path("disks/current").symlink_to("first")
+    assert json.loads(output_of("survey", "disks", "--to=one", "--json"))["replicas"] == 2
+
+
 def test_the_lost_and_found_directory_of_a_file_system_need_not_be_readable(disks, monkeypatch):
     Path("disks/lost+found").mkdir()
     lock(Path("disks/lost+found"), monkeypatch)

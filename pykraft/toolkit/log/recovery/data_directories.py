@@ -63,6 +63,9 @@ def searched_directories(top: Path) -> Iterator[tuple[Path, list[str]]]:
         below.sort()
         if META_PROPERTIES in names:
             below.clear()
+        for link in filter(Path.is_symlink, (Path(directory, name) for name in below)):
+            if not link.resolve().is_relative_to(top.resolve()) and exists(link / META_PROPERTIES):
+                raise RecoveryError(f"{link} is a symbolic link to a data directory, and is not followed: {remedy}")
         yield Path(directory), names
 
 
