@@ -22,6 +22,7 @@ from pykraft.core.log.meta_properties import MetaProperties, write_meta_properti
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.toolkit.log.recovery.segment_reader import read_segment
+from pykraft.toolkit.log.recovery.survey_file import begins_as_survey
 from tests.support.command import PYKRAFT
 from tests.toolkit.log.disks import write_replica, write_segment
 from tests.toolkit.log.logs import Log, topic, topic_id
@@ -209,8 +210,10 @@ def test_a_directory_that_cannot_be_read_is_not_left_out(command, unreadable, di
 
 
 @pytest.mark.parametrize("command", SEARCHES)
-def test_a_data_directory_behind_a_symbolic_link_is_not_left_out(command, disks):
-    Path("disks/second").rename("mounted")
+@pytest.mark.parametrize("moved_to", ["mounted", "mounted/kafka/data"])
+def test_a_data_directory_behind_a_symbolic_link_is_not_left_out(command, moved_to, disks):
+    Path(moved_to).parent.mkdir(parents=True, exist_ok=True)
+    Path("disks/second").rename(moved_to)
     Path("disks/second").symlink_to("../mounted")
     code, _, error = log_command(*command.split())
     assert (code, "disks/second is a symbolic link" in error, Path("one").exists()) == (2, True, False)
@@ -221,6 +224,20 @@ def test_a_symbolic_link_that_hides_no_data_directory_is_ignored(disks):
     Path("disks/logs").symlink_to("../logs")
     Path("disks/current").symlink_to("first")
     assert json.loads(output_of("survey", "disks", "--to=one", "--json"))["replicas"] == 2
+
+
+def test_a_survey_that_cannot_be_read_is_not_left_out_of_a_recovery(disks, monkeypatch):
+    def deny_second(path):
+        if path.name == "second":
+            raise PermissionError(errno.EACCES, "Permission denied", str(path))
+        return begins_as_survey(path)
+
+    Path("surveys").mkdir()
+    for directory in "disks/first", "disks/second", "b2":
+        output_of("survey", directory, "--to", Path("surveys", Path(directory).name))
+    monkeypatch.setattr("pykraft.toolkit.log.recovery.survey_file.begins_as_survey", deny_second)
+    code, _, error = recover("surveys")
+    assert (code, "surveys/second" in error, Path("new").exists()) == (2, True, False)
 
 
 def test_the_lost_and_found_directory_of_a_file_system_need_not_be_readable(disks, monkeypatch):

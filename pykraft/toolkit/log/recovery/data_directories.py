@@ -39,6 +39,7 @@ _SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log(\.swap)?")
 _DELETED_SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log\.deleted")
 _BASE_OFFSET: Final = re.compile(r"[0-9]{20}")
 _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
+_NAME_EACH: Final = "give the path of each input instead of a directory that contains them"
 
 
 def data_directories(top: Path) -> Iterator[Path]:
@@ -51,22 +52,35 @@ def searched_directories(top: Path) -> Iterator[tuple[Path, list[str]]]:
 
     Raises RecoveryError if the search is incomplete, because a recovery would then lack a disk.
     """
-    remedy = "name each data directory or survey itself"
+    for directory, below, names in _walk(top) if is_dir(top) else ():
+        for link in filter(Path.is_symlink, (directory / name for name in below)):
+            is_outside = not link.resolve().is_relative_to(top.resolve())
+            if is_outside and any(META_PROPERTIES in files for _, _, files in _walk(link)):
+                raise RecoveryError(f"{link} is a symbolic link that leads to a data directory: {_NAME_EACH}")
+        yield directory, names
 
-    def refuse(error: OSError) -> None:
-        if Path(error.filename).name != "lost+found":  # Only root can read that directory of a file system.
-            raise RecoveryError(f"{error.filename} cannot be searched: {error.strerror}. Repair that, or {remedy}")
 
-    for count, (directory, below, names) in enumerate(os.walk(top, onerror=refuse) if is_dir(top) else (), 1):
+def _walk(top: Path) -> Iterator[tuple[Path, list[str], list[str]]]:
+    """Like `os.walk`, but skips the subdirectories of data directories. Raises RecoveryError if it cannot finish."""
+    for count, (directory, below, names) in enumerate(os.walk(top, onerror=_refuse_unreadable), 1):
         if count > SEARCHED_DIRECTORIES_MAX:
-            raise RecoveryError(f"{shown_path(top)} has more than {SEARCHED_DIRECTORIES_MAX:,} directories: {remedy}")
+            raise RecoveryError(
+                f"{shown_path(top)} has more than {SEARCHED_DIRECTORIES_MAX:,} directories: {_NAME_EACH}"
+            )
         below.sort()
         if META_PROPERTIES in names:
             below.clear()
-        for link in filter(Path.is_symlink, (Path(directory, name) for name in below)):
-            if not link.resolve().is_relative_to(top.resolve()) and exists(link / META_PROPERTIES):
-                raise RecoveryError(f"{link} is a symbolic link to a data directory, and is not followed: {remedy}")
-        yield Path(directory), names
+        yield Path(directory), below, names
+
+
+def _refuse_unreadable(error: OSError) -> None:
+    if Path(error.filename).name != "lost+found":  # Only root can read that directory of a file system.
+        raise unreadable_input(error.filename, error)
+
+
+def unreadable_input(path: str | Path, error: OSError) -> RecoveryError:
+    """Return the error for a file or directory that the search for a recovery's inputs cannot read."""
+    return RecoveryError(f"{path} cannot be read: {error.strerror}. Repair that, or {_NAME_EACH}")
 
 
 def require_stopped(data: Path, name: str) -> None:

@@ -23,7 +23,7 @@ from pykraft.core.log.files import open_private
 from pykraft.core.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.core.log.meta_properties import MetaProperties, read_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from pykraft.toolkit.log.errors import NotALogError, warn_once
+from pykraft.toolkit.log.errors import NotALogError
 from pykraft.toolkit.log.files.locate import CHECKPOINT_NAME, SEGMENT_NAME, SURVEY_NAME, begins_as_survey, with_replicas
 from pykraft.toolkit.log.files.reader import Progress
 from pykraft.toolkit.log.recovery.data_directories import (
@@ -31,6 +31,7 @@ from pykraft.toolkit.log.recovery.data_directories import (
     read_disks,
     require_stopped,
     searched_directories,
+    unreadable_input,
 )
 from pykraft.toolkit.log.recovery.errors import RecoveryError
 from pykraft.toolkit.log.recovery.node_config import read_node_config
@@ -163,7 +164,7 @@ def surveys_below(top: Path) -> Iterator[Path]:
                 if begins_as_survey(directory / name):
                     yield directory / name
             except OSError as error:  # Only its owner can read a survey.
-                warn_once(f"{directory / name} is left out: {error.strerror}")
+                raise unreadable_input(directory / name, error) from error
 
 
 def _incomplete(path: Path) -> RecoveryError:
