@@ -129,7 +129,7 @@ def guarded_output() -> Iterator[None]:
 
 
 def _print_tracebacks_without_colours() -> None:
-    """Replace Python's default hooks for uncaught exceptions, because the guard would escape their colours."""
+    """Replace Python's default hooks for uncaught exceptions, whose colours `guarded_output` would escape."""
 
     def in_thread(failure: threading.ExceptHookArgs) -> None:
         if failure.exc_type is not SystemExit:

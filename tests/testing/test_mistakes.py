@@ -109,7 +109,7 @@ def test_a_users_annotations_may_name_what_only_a_type_checker_imports(c):
         def tag(self, name: Unimported):  # noqa: F821 - as with an import under TYPE_CHECKING
             pass
 
-    def is_never(request: Unimported):  # noqa: F821
+    def is_never(request: Unimported):  # noqa: F821 - as with an import under TYPE_CHECKING
         return False
 
     with pytest.raises(testing.FaultError, match="did you mean name"):

@@ -21,7 +21,7 @@ NEVER: Final = 2**63
 """A value greater than every offset and timestamp, used as the bound of an open-ended window."""
 _OFFSET: Final = re.compile(r"[0-9]{1,19}")
 _TIME_OF_DAY: Final = re.compile(r"(?!24)[0-9]{2}:[0-9]{2}(:[0-9]{2}(\.[0-9]{1,6})?)?Z?")
-"""A time without a date. 24:00 is none, because Python reads it as the start of the day instead of its end."""
+"""A time without a date. The pattern excludes 24:00, which Python reads as the start of the day, not as its end."""
 _UNITS_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
