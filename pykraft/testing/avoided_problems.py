@@ -1,4 +1,4 @@
-"""Collects `kafka_problem_avoided` events for pytest's summary, and the losses among them that fail a test.
+"""Collects `kafka_problem_avoided` events for pytest's summary, and those among them that fail a test.
 
 They mark where Kafka's controller would have had a problem that pykraft avoids. This module imports nothing heavy.
 """
@@ -13,7 +13,7 @@ from pathlib import Path
 from pykraft.common.wording import some
 
 _noted: dict[str, str] = {}
-_losses: dict[str, str] = {}
+_failures: dict[str, str] = {}
 _watched: list[Path] = []
 
 
@@ -25,14 +25,14 @@ def note(fields: Mapping[str, object], data_directory: Path) -> None:
     kinds = [each.value for each in Difference if each.label == problem]
     is_reproducible = any(not kind.not_reproduced for kind in kinds)
     _noted.setdefault(problem, text + " (like_kafka=True reproduces it)" * is_reproducible)
-    is_loss = any(kind.is_loss for kind in kinds)
-    if is_loss and any(data_directory.is_relative_to(folder) for folder in _watched.copy()):
-        _losses.setdefault(problem, text)
+    fails_a_test = any(kind.fails_a_test for kind in kinds)
+    if fails_a_test and any(data_directory.is_relative_to(folder) for folder in _watched.copy()):
+        _failures.setdefault(problem, text)
 
 
 @contextmanager
-def watching_for_losses(folder: Path) -> Iterator[None]:
-    """Record for `take_losses` the losses that the controllers with their data in `folder` avoid during the block."""
+def watching_for_failures(folder: Path) -> Iterator[None]:
+    """During the block, record for `take_failures` what the controllers with their data in `folder` avoid."""
     _watched.append(folder)
     try:
         yield
@@ -40,9 +40,9 @@ def watching_for_losses(folder: Path) -> Iterator[None]:
         _watched.remove(folder)
 
 
-def take_losses() -> list[str]:
-    """Return and clear the descriptions of the recorded losses."""
-    return [f"{problem}: {_losses.pop(problem)}" for problem in list(_losses)]
+def take_failures() -> list[str]:
+    """Return and clear the descriptions of the avoided problems that fail the test."""
+    return [f"{problem}: {_failures.pop(problem)}" for problem in list(_failures)]
 
 
 def take() -> dict[str, str]:

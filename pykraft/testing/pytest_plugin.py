@@ -343,12 +343,12 @@ def kafka_migration_factory(
 
 @contextmanager
 def _migration(own_directory: Path, /, folder: Path | str | None = None, **options: Any) -> Iterator[KafkaMigration]:
-    """Start a fixture's cluster. Unless the options state `like_kafka`, a loss that pykraft avoids fails the test."""
+    """Start a fixture's cluster. Unless the options state `like_kafka`, a problem that pykraft avoids fails the test."""
     _fail_unless(require_host)
     from pykraft.testing import kafka_migration
 
     directory = own_directory if folder is None else Path(folder).absolute()
-    watching = nullcontext() if "like_kafka" in options else avoided_problems.watching_for_losses(directory)
+    watching = nullcontext() if "like_kafka" in options else avoided_problems.watching_for_failures(directory)
     with watching, kafka_migration(folder=directory, **options) as migration:
         yield migration
 
@@ -500,8 +500,8 @@ def pytest_runtest_call() -> Iterator[None]:
 
 @pytest.hookimpl(trylast=True, specname="pytest_runtest_call")
 def pytest_runtest_call_passed() -> None:
-    """Fail a test that may have passed only because pykraft has spared it a loss."""
-    _fail_for_avoided_losses()
+    """Fail a test that may have passed only because pykraft has spared it a problem."""
+    _fail_for_avoided_problems()
 
 
 @pytest.hookimpl(trylast=True)
@@ -509,16 +509,16 @@ def pytest_runtest_teardown() -> None:
     """Remove the test's fault rules from shared controllers; a rule that never fired fails the test."""
     if watching := _loaded():
         watching.end_test()
-    _fail_for_avoided_losses()
+    _fail_for_avoided_problems()
 
 
-def _fail_for_avoided_losses() -> None:
-    if losses := avoided_problems.take_losses():
+def _fail_for_avoided_problems() -> None:
+    if problems := avoided_problems.take_failures():
         advice = (
-            "If you will migrate with Kafka's controller, give like_kafka=True to see the loss. If this test is about"
+            "If you will migrate with Kafka's controller, give like_kafka=True to see the problem. If this test is about"
             " pykraft's controller, give like_kafka=False."
         )
-        lines = ["pykraft has spared this test a loss that Kafka's controller would have caused:", *losses, advice]
+        lines = ["pykraft has spared this test a problem of Kafka's controller:", *problems, advice]
         pytest.fail("\n".join(map(one_line, lines)), pytrace=False)
 
 
@@ -576,7 +576,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if call.excinfo is not None and isinstance(call.excinfo.value, pytest.xfail.Exception):
         vars(report)[_CALLED_XFAIL] = True
     if not report.passed:
-        avoided_problems.take_losses()  # A test that has not passed needs no second verdict.
+        avoided_problems.take_failures()  # A test that has not passed needs no second verdict.
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.when == "call" and not report.skipped and any(mark.name in _FIXTURES for mark in item.own_markers):

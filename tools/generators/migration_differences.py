@@ -30,9 +30,8 @@ def render(page: str) -> str:
         if entry.not_reproduced:
             rows["timing" if entry.consequence else "not reproduced"].append((*row, entry.not_reproduced))
         elif entry.consequence:
-            consequence = (
-                f"{entry.consequence[0].upper()}{entry.consequence[1:]}.{' This is a *loss*.' * entry.is_loss}"
-            )
+            mark = " This is *ordinary*." * entry.is_ordinary
+            consequence = f"{entry.consequence[0].upper()}{entry.consequence[1:]}.{mark}"
             rows["guards" if entry.is_guard else "problems"].append((*row, consequence))
         else:
             rows["others"].append(row)

@@ -20,8 +20,8 @@ class Entry(NamedTuple):
 
     `consequence` is the harm of Kafka's behaviour, if any; pykraft reports when it avoids it. `not_reproduced` says why
     `like_kafka` does not reproduce that behaviour, in which case it is reported in both modes. `is_guard` marks a
-    protection against an operator's mistake. `is_loss` marks a consequence that loses metadata or a change of it, and
-    that does not depend on timing.
+    protection against an operator's mistake. `is_ordinary` marks a problem that the ordinary steps of a migration
+    cause, such as a restart or a rollback, or that depends on the timing of those steps.
     """
 
     kafka: str
@@ -29,7 +29,12 @@ class Entry(NamedTuple):
     consequence: str = ""
     not_reproduced: str = ""
     is_guard: bool = False
-    is_loss: bool = False
+    is_ordinary: bool = False
+
+    @property
+    def fails_a_test(self) -> bool:
+        """Whether a test that does not state `like_kafka` fails if pykraft has spared it this problem."""
+        return bool(self.consequence) and not (self.is_ordinary or self.not_reproduced)
 
 
 _STALLED: Final = "the new controller never reaches dual write, so ZooKeeper-mode brokers get no more metadata"
@@ -52,11 +57,13 @@ class Difference(Enum):
         "Only a broker that returns gets all metadata: first a StopReplica for the replicas that it has lost, and then"
         " FULL requests, from which it finds other stray replicas.",
         "the broker keeps the replicas that were deleted or moved while it was away",
+        is_ordinary=True,
     )
     FENCED_BROKER_LISTED = Entry(
         "UpdateMetadata lists every registered broker as live.",
         "A fenced broker that leads nothing is left out, and its replicas are offline until it is unfenced.",
         "ZooKeeper-mode brokers still give its address to clients, at times as the controller's",
+        is_ordinary=True,
     )
     ZOOKEEPER_FIRST = Entry(
         "Each change is written to ZooKeeper by itself, and is sent to the brokers only afterwards.",
@@ -64,19 +71,18 @@ class Difference(Enum):
         " waits for ZooKeeper, and later changes wait behind it. Several changes can share a write. A new topic's"
         " config is written and announced with the topic, even if it is empty.",
         "ZooKeeper-mode brokers learn of no new leader or ISR until ZooKeeper is back",
+        is_ordinary=True,
     )
     LOST_WRITE = Entry(
         "A change that ZooKeeper rejects is dropped, with its requests to the brokers.",
         "All of ZooKeeper is compared with the log again, until that succeeds. Meanwhile the brokers get the change,"
         " and other topics, configs and ACLs are written.",
         "neither ZooKeeper nor the ZooKeeper-mode brokers get the change before the next controller failover",
-        is_loss=True,
     )
     LAST_QUOTA = Entry(
         "Removing the last quota of a client id, of a user's client id or of an IP address is not written.",
         "The entity gets an empty config.",
         "the removed quota stays in ZooKeeper, and in force on ZooKeeper-mode brokers",
-        is_loss=True,
     )
     ESCAPED_ADDRESS = Entry(
         "An IPv6 address in `/config/ips` is escaped, as in `%3A%3A1`.",
@@ -119,12 +125,12 @@ class Difference(Enum):
         "A new controller does not create the znodes of partitions that its predecessor had not written.",
         "The znodes are created.",
         _STALLED,
+        is_ordinary=True,
     )
     TOPIC_LOST_IN_SYNC = Entry(
         "A new controller that finds an older topic of the same name in ZooKeeper deletes the znodes of both.",
         "The older topic is deleted first.",
         "the topic is missing from ZooKeeper until the next failover, and a rollback would lose it",
-        is_loss=True,
     )
     FORGOTTEN_DELETION = Entry(
         "A topic that was marked in `/admin/delete_topics` after it was copied only loses the mark.",
@@ -136,6 +142,7 @@ class Difference(Enum):
         "The claim raises `/controller_epoch` above the quorum's epoch.",
         "partitions can get no new leader after a rollback, unless it raises /controller_epoch to the quorum's epoch",
         is_guard=True,
+        is_ordinary=True,
     )
     LEFTOVER_MIGRATION = Entry(
         "With an empty disk and the `/migration` of an earlier attempt, it claims ZooKeeper and skips the copy.",
@@ -143,7 +150,6 @@ class Difference(Enum):
         f"{_NO_CONTROLLER}, and every topic, config and ACL is deleted from ZooKeeper once the new log passes the"
         " epoch and offset in /migration",
         is_guard=True,
-        is_loss=True,
     )
     LEFTOVER_CLAIM = Entry(
         "It cannot claim while `/controller` has its own id and epoch from an earlier attempt.",
@@ -156,7 +162,6 @@ class Difference(Enum):
         "The migration waits before the claim.",
         "every change since the rollback is undone in ZooKeeper, and the topics created since are deleted",
         is_guard=True,
-        is_loss=True,
     )
     OLDER_LOG = Entry(
         "With a log that is older than `/migration`, as from a backup, it claims ZooKeeper and then waits for the log.",
@@ -165,7 +170,6 @@ class Difference(Enum):
         f"{_NO_CONTROLLER} until the log passes the epoch and offset in /migration, and then the newer changes are"
         " undone in ZooKeeper",
         is_guard=True,
-        is_loss=True,
     )
     EARLY_FINALIZATION = Entry(
         "A leader without the migration settings finalizes, even if brokers are registered in ZooKeeper mode.",
@@ -178,14 +182,12 @@ class Difference(Enum):
         "`/migration` is written again.",
         _UNTIL_FAILOVER,
         is_guard=True,
-        is_loss=True,
     )
     LEFTOVER_CONFIG = Entry(
         "If it creates a topic in ZooKeeper whose config znode exists, it loses track of the version of `/migration`.",
         "The config znode is overwritten, or deleted while it has no topic.",
         f"once that topic is written to ZooKeeper, {_UNTIL_FAILOVER}",
         is_guard=True,
-        is_loss=True,
     )
     TOPIC_WITHOUT_ID = Entry(
         "A new controller fails on a topic's znode without a topic id, as an old tool writes it during dual write.",
@@ -211,14 +213,12 @@ class Difference(Enum):
         "The migration waits before the claim, and names the znode.",
         "the migration succeeds without the content of that znode",
         is_guard=True,
-        is_loss=True,
     )
     AMBIGUOUS_ENTITY = Entry(
         "If two spellings of a user's or a client id's znode have different values, the copy takes either.",
         "The migration waits before the claim, and names both znodes.",
         "the migration can succeed with the outdated password or quota",
         is_guard=True,
-        is_loss=True,
     )
     UNSUPPORTED_RECORD = Entry(
         "It copies SCRAM credentials and delegation tokens even if metadata.version has no record for them.",
@@ -249,6 +249,7 @@ class Difference(Enum):
         "Its partitions get new leaders after `broker.session.timeout.ms`.",
         "these partitions are unavailable until the broker returns",
         is_guard=True,
+        is_ordinary=True,
     )
     PRE_MIGRATION = Entry(
         "Before the copy it fences no broker whose session has expired, and DeleteTopics finds no topic. Restarted"

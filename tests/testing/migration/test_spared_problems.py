@@ -1,4 +1,4 @@
-"""A test of a migration does not pass on a loss that only pykraft's controller avoids."""
+"""A test of a migration does not pass on a problem that only pykraft's controller avoids."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from pykraft.core.controller.migration_differences import Difference
+from pykraft.core.controller.migration_differences import Difference, Entry
 
 USERS_TESTS = """
 import pytest
@@ -37,6 +37,15 @@ def test_no_loss(kafka_migration):
     kafka_migration.rollback()
 
 @simulated
+def test_old_tool(kafka_migration):
+    m, c = kafka_migration, kafka_migration.controller
+    m.advance("dual-write")
+    m.zookeeper.create("/config/topics/x", '{"version": 1, "config": {}}')
+    m.zookeeper.create("/brokers/topics/x", '{"version": 1, "partitions": {"0": [1]}}')
+    c.restart()
+    c.migration.wait("DUAL_WRITE", timeout_s=60)
+
+@simulated
 def test_block(kafka_migration):
     with testing.kafka_migration(simulated=True, brokers=1) as m:
         create_topic(m)
@@ -58,7 +67,7 @@ def test_teardown(late):
 
 
 @pytest.mark.integration
-def test_an_avoided_loss_fails_only_a_test_whose_fixture_does_not_state_like_kafka(tmp_path):
+def test_an_avoided_problem_fails_only_a_test_whose_fixture_does_not_state_like_kafka(tmp_path):
     (tmp_path / "test_it.py").write_text(USERS_TESTS)
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--junit-xml=report.xml", "."]
     printed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
@@ -68,14 +77,20 @@ def test_an_avoided_loss_fails_only_a_test_whose_fixture_does_not_state_like_kaf
         "test_stated": [],
         "test_factory": ["failure"],
         "test_no_loss": [],
+        "test_old_tool": ["failure"],
         "test_block": [],
         "test_skipped": ["skipped"],
         "test_teardown": ["error"],
     }, printed
     assert all(word in cases["test_unstated"][0].text for word in ("lost-write", "orders", "like_kafka=False"))
+    assert "topic-without-id" in cases["test_old_tool"][0].text
 
 
-def test_no_problem_that_depends_on_timing_is_a_loss():
-    losses = [each for each in Difference if each.value.is_loss]
-    assert {"lost-write", "last-quota", "older-log"} <= {each.label for each in losses}
-    assert [each for each in losses if each.value.not_reproduced or not each.value.consequence] == []
+def test_a_new_kind_of_problem_fails_a_test_unless_it_is_ordinary_or_not_reproduced():
+    new = Entry("Kafka stalls.", "pykraft goes on.", "dual write stops")
+    assert new.fails_a_test
+    assert not new._replace(is_ordinary=True).fails_a_test
+    assert not new._replace(not_reproduced="It is a race.").fails_a_test
+    failing = {each.label for each in Difference if each.value.fails_a_test}
+    assert {"lost-write", "last-quota", "older-log", "acl-with-slash", "unreadable-znode", "failed-copy"} <= failing
+    assert failing.isdisjoint({"fenced-broker-listed", "stray-replica", "zookeeper-first", "controller-epoch"})
