@@ -6,7 +6,7 @@ Source for the znodes and their conversion: core kafka.zk.ZkMigrationClient and 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 import trio
@@ -24,6 +24,7 @@ from pykraft.core.migration.zk_contents import (
 )
 from pykraft.zookeeper import acl_znodes, paths, znodes
 from pykraft.zookeeper.acl_znodes import AclResource
+from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.ops import get_children, get_children_many, get_data_many
 from pykraft.zookeeper.paths import PatternType
 from pykraft.zookeeper.port import ChildrenResult, DataResult, GetData, ReadResult, ZooKeeperPort
@@ -40,8 +41,6 @@ A migration copies one chunk per step.
 
 ZNODES_PER_TURN: Final = 1_000
 """The number of config or ACL znodes to decode before yielding to other tasks."""
-ACLS_PER_PROBE: Final = 100
-"""The number of ACL znodes to read at once when only the existence of an ACL matters."""
 
 type _Unreadable = dict[str, ZnodeError] | None
 """A dict that collects the errors of unreadable znodes by path, or None if such errors are to be raised."""
@@ -280,17 +279,10 @@ async def _read(port: ZooKeeperPort, wanted: Sequence[str]) -> list[tuple[str, D
     return [(path, data) for path, data in found if data is not None]
 
 
-async def has_acls(port: ZooKeeperPort) -> bool:
-    """Return whether ZooKeeper holds an ACL of Kafka's. A malformed ACL znode counts. Raises ZooKeeperError."""
-    wanted = list(await _acl_resources(port))
-    for begin in range(0, len(wanted), ACLS_PER_PROBE):
-        for path, found in await _read(port, wanted[begin : begin + ACLS_PER_PROBE]):
-            try:
-                if acl_znodes.decode_acl_entries(path, found.data):
-                    return True
-            except znodes.ZnodeError:
-                return True
-    return False
+async def has_acl_znodes(port: ZooKeeperPort) -> bool:
+    """Return whether a parent of Kafka's ACLs exists, even an empty or unreadable one. Raises ZooKeeperError."""
+    results = await get_data_many(port, [paths.acl_store(pattern) for pattern in PatternType])
+    return any(isinstance(each, DataResult) or each.code is not ZkCode.NO_NODE for each in results)
 
 
 async def _acl_resources(port: ZooKeeperPort) -> dict[str, AclResource]:
@@ -388,3 +380,13 @@ async def read_assigned(port: ZooKeeperPort, passwords: PasswordEncoder) -> Assi
             moving = {**topic.assignment.adding_replicas, **topic.assignment.removing_replicas}
             assigned.reassigning.extend(f"{name}-{number}" for number, changing in sorted(moving.items()) if changing)
     return assigned._replace(partition_count=partition_count)
+
+
+async def broker_registrations(port: ZooKeeperPort) -> list[znodes.BrokerRegistration]:
+    """Return the valid registrations in `/brokers/ids`. Raises ZooKeeperError."""
+    registrations = []
+    for path, found in await _read(port, await _below(port, paths.BROKER_IDS)):
+        if (name := _last_name(path)).isdecimal():
+            with suppress(ZnodeError):
+                registrations.append(znodes.decode_broker_registration(int(name), found.data))
+    return registrations

@@ -343,7 +343,7 @@ def kafka_migration_factory(
 
 @contextmanager
 def _migration(own_directory: Path, /, folder: Path | str | None = None, **options: Any) -> Iterator[KafkaMigration]:
-    """Start a fixture's cluster. Unless the options state `like_kafka`, a problem that pykraft avoids fails the test."""
+    """Start a fixture's cluster. Unless the options state `like_kafka`, an avoided problem fails the test."""
     _fail_unless(require_host)
     from pykraft.testing import kafka_migration
 
@@ -515,8 +515,8 @@ def pytest_runtest_teardown() -> None:
 def _fail_for_avoided_problems() -> None:
     if problems := avoided_problems.take_failures():
         advice = (
-            "If you will migrate with Kafka's controller, give like_kafka=True to see the problem. If this test is about"
-            " pykraft's controller, give like_kafka=False."
+            "If you will migrate with Kafka's controller, give like_kafka=True to see the problem. If this test is"
+            " about pykraft's controller, give like_kafka=False."
         )
         lines = ["pykraft has spared this test a problem of Kafka's controller:", *problems, advice]
         pytest.fail("\n".join(map(one_line, lines)), pytrace=False)

@@ -177,7 +177,8 @@ def test_each_subcommands_help_has_an_example(command: str, action: str, capsys:
 def test_preflight_prints_blockers_and_warnings(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     load(zookeeper, tree("before"))
     code, printed = run("migration", "preflight", "--zookeeper", "zk")
-    assert (code, printed.splitlines()[-1]) == (0, "0 blockers, 1 warning in zk")
+    assert (code, printed.splitlines()[-1]) == (1, "2 blockers, 1 warning in zk")
+    assert run("migration", "preflight", "--zookeeper", "zk", "--accept", "no-properties")[0] == 0
     assert printed.startswith("WARNING no-spare-replica: doomed has a partition with one replica")
     broker = tmp_path / "broker.properties"
     broker.write_text("broker.id=0\nzookeeper.connect=zk\n")
@@ -185,7 +186,12 @@ def test_preflight_prints_blockers_and_warnings(run: Run, zookeeper: FakeZooKeep
     found = json.loads(printed)
     assert (code, found["ready"]) == (1, False)
     codes = [finding["code"] for finding in found["findings"] if finding["severity"] == "blocker"]
-    assert codes == ["migration-flag", "quorum-voters", "controller-listener-names"]
+    assert codes == [
+        "migration-flag",
+        "quorum-voters",
+        "controller-listener-names",
+        *["no-properties"] * 2,
+    ]
     ids = [finding["id"] for finding in found["findings"]]
     code, printed = run(
         "migration", "preflight", "--zookeeper", "zk", "--properties", str(broker), "--accept", *ids, "x"

@@ -191,8 +191,9 @@ def test_an_unresolved_placeholder_does_not_hide_other_preflight_findings():
 
 def test_the_preflight_parses_a_utf_16_properties_file_but_warns_about_its_encoding(capsys):
     Path("broker").write_text(properties_text(BROKER), "utf-16")
-    assert main(["migration", "preflight", "--properties", "broker", "--json"]) == 0
-    assert [each["code"] for each in json.loads(capsys.readouterr().out)["findings"]] == ["encoding"]
+    assert main(["migration", "preflight", "--properties", "broker", "--json"]) == 1
+    codes = [each["code"] for each in json.loads(capsys.readouterr().out)["findings"]]
+    assert codes == ["encoding", "not-compared", "no-properties"]
 
 
 # -- the files of nodes --------------------------------------------------------------------------------------------

@@ -23,7 +23,7 @@ def shown(language: str, page: str = PAGE) -> list[str]:
 
 def test_the_commands_in_the_migration_guide_have_valid_options() -> None:
     actions = [parse(words).action for words in migration_commands()]
-    assert actions == ["preflight", "plan", "run", "rehearse", "run", "run", "run", "rollback", "agent"]
+    assert actions == ["plan", "run", "rehearse", "run", "run", "run", "rollback", "agent"]
 
 
 def test_the_plan_fragments_in_the_migration_guide_can_be_parsed() -> None:

@@ -16,7 +16,7 @@ from pykraft.common.wording import counted, listed
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.toolkit.migration.findings import Acceptances, Finding, Severity
-from pykraft.toolkit.migration.preflight.properties import check_absent_controller, check_properties
+from pykraft.toolkit.migration.preflight.properties import check_absent_controller, check_inputs, check_properties
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster, check_zookeeper
 from pykraft.toolkit.migration.progress.read_progress import ReportingPort
 from pykraft.toolkit.migration.progress.zk_survey import granted_sessions, survey
@@ -27,7 +27,9 @@ def add_preflight(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Check whether a migration can begin. Reads Kafka's znodes and the server.properties of brokers and"
         " controllers, builds the records of the metadata copy, and prints"
-        " every unmet requirement with its fix. Changes nothing."
+        " every unmet requirement with its fix. Changes nothing.\n"
+        "A missing input is a blocker too: ZooKeeper, the file of a controller, or that of a registered broker. To"
+        " leave one out on purpose, pass its id to --accept."
     )
     parser.epilog = (
         "example: pykraft migration preflight --zookeeper localhost:2181/kafka --properties broker-*.properties"
@@ -64,6 +66,7 @@ async def _preflight(options: argparse.Namespace) -> int:
     facts.certificates = stored_certificates({name: KafkaConfig.of_other_machine(file) for name, file in files.items()})
     accepted = Acceptances(options.accept)
     findings += check_properties(files, facts, options.zookeeper) + check_absent_controller(files, facts)
+    findings += check_inputs(files, facts, options.zookeeper)
     findings = accepted.apply(findings) + accepted.unmatched()
     counts = Counter(finding.severity for finding in findings)
     blockers, warnings = counts[Severity.BLOCKER], counts[Severity.WARNING]
@@ -72,8 +75,6 @@ async def _preflight(options: argparse.Namespace) -> int:
     else:
         for finding in findings:
             print(finding)
-        if not files:
-            print("Without --properties, the brokers' settings are not checked, and min.insync.replicas counts as 1.")
         checked = filter(None, [options.zookeeper, files and counted(len(files), "properties file")])
         print(f"{counted(blockers, 'blocker')}, {counted(warnings, 'warning')} in {listed(checked)}")
     return CHECK_FAILED if blockers else DONE

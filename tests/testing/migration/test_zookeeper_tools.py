@@ -133,7 +133,7 @@ def test_pykrafts_commands_read_the_simulated_zookeeper(m, capsys):
     zookeeper = "--zookeeper", m.zookeeper.address
     assert main(["zk", "dump", *zookeeper]) == 0
     assert "/brokers/topics/orders" in capsys.readouterr().out
-    assert main(["migration", "preflight", *zookeeper]) == 0
+    assert main(["migration", "preflight", *zookeeper, "--accept", "no-properties"]) == 0
     m.advance("dual-write")
     m.controller.create_topic("payments")
     controller = "--bootstrap-controller", m.controller.address

@@ -12,7 +12,7 @@ import pytest
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.security.zookeeper import ZooKeeperLogin, ZooKeeperSecurity
 from pykraft.toolkit.migration.findings import Finding, Severity
-from pykraft.toolkit.migration.preflight.properties import check_properties
+from pykraft.toolkit.migration.preflight.properties import check_inputs, check_properties
 from pykraft.toolkit.migration.preflight.tree import Survey, SurveyedCluster, check_zookeeper
 from pykraft.toolkit.migration.settings.setting_readers import STANDARD_AUTHORIZER
 from pykraft.zookeeper import paths
@@ -319,11 +319,85 @@ def test_a_cipher_that_pykraft_lacks_is_a_warning(cipher, warns):
     assert [(each.id, each.severity) for each in findings] == [("password-encoder:controller", "warning")] * warns
 
 
-def test_a_broker_without_a_properties_file_is_a_warning() -> None:
-    files = {name: found for name, found in FILES.items() if name != "b2"}
-    findings = check_properties(files, facts(), CONNECT)
-    assert codes(findings, Severity.WARNING) == ["no-properties"]
-    assert codes(findings) == []
+@pytest.mark.parametrize(
+    ("left_out", "connect", "ids"),
+    [
+        ((), CONNECT, []),
+        ((), None, ["not-compared:zookeeper"]),
+        (("b2",), CONNECT, ["no-properties:broker-2"]),
+        (("controller",), CONNECT, ["no-properties:controller"]),
+        (("b0", "b1", "b2"), CONNECT, ["no-properties:broker-0%2C-1%2C-2"]),
+    ],
+)
+def test_each_missing_input_is_a_blocker(left_out, connect, ids):
+    files = {name: found for name, found in FILES.items() if name not in left_out}
+    assert [(each.id, each.severity) for each in check_inputs(files, facts(), connect)] == [
+        (id_, Severity.BLOCKER) for id_ in ids
+    ]
+
+
+def test_a_voter_without_a_file_is_a_blocker():
+    voters = {"controller.quorum.voters": "3000@c:9093,3001@d:9093"}
+    found = check_inputs({name: {**file, **voters} for name, file in FILES.items()}, facts(), CONNECT)
+    assert [each.id for each in found] == ["no-properties:controller-3001"]
+
+
+def test_a_file_whose_id_comes_from_a_provider_stands_for_one_broker():
+    hidden = {**FILES["b2"], "broker.id": "${env:ID}", "config.providers": "env", "config.providers.env.class": "E"}
+    assert check_inputs({**FILES, "b2": hidden}, facts(), CONNECT) == []
+    assert codes(check_inputs({"b0": FILES["b0"], "b2": hidden, "c": CONTROLLER}, facts(), CONNECT)) == [
+        "no-properties"
+    ]
+
+
+def rejections(file):
+    return [each.id for each in check_properties({"f": file}) if each.code == "rejected-by-kafka"]
+
+
+@pytest.mark.parametrize(
+    ("role", "name", "is_rejected"),
+    [
+        ("controller", "PLAINTEXT", True),
+        ("controller", "controller", True),
+        ("controller", " CONTROLLER,", False),
+        ("broker", "CONTROLLER", True),
+        ("broker", "PLAINTEXT", False),
+    ],
+)
+def test_an_early_start_listener_must_be_a_listener(role, name, is_rejected):
+    file = CONTROLLER if role == "controller" else {**kraft_mode(), "listeners": "PLAINTEXT://:9092"}
+    assert (
+        rejections({**file, "early.start.listeners": name})
+        == ["rejected-by-kafka:f:early.start.listeners"] * is_rejected
+    )
+
+
+@pytest.mark.parametrize(
+    ("prefix", "options", "is_rejected"),
+    [
+        ("listener.name.controller.plain.", "password=7seas;", True),
+        ("listener.name.controller.plain.", "password=p@ss;", True),
+        ("listener.name.controller.plain.", "password=\u201ca b\u201d;", True),
+        ("listener.name.controller.plain.", 'password="7seas"', True),
+        ("listener.name.controller.plain.", 'password="7seas";', False),
+        ("listener.name.controller.plain.", "password=${file:/f:key};", False),
+        ("listener.name.controller.scram-sha-256.", "password=7seas;", False),
+        ("listener.name.other.plain.", "password=7seas;", False),
+        ("", "password=7seas;", False),
+    ],
+)
+@pytest.mark.parametrize("role", ["controller", "broker"])
+def test_a_broken_login_is_a_blocker_only_where_kafka_parses_it(role, prefix, options, is_rejected):
+    key = f"{prefix}sasl.jaas.config"
+    file = {
+        **(CONTROLLER if role == "controller" else FILES["b0"]),
+        "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.controller.protocol": "PLAIN",
+        key: f"org.apache.kafka.common.security.plain.PlainLoginModule required username=admin {options}",
+    }
+    assert rejections(file) == [f"rejected-by-kafka:f:{key}"] * is_rejected
+    assert "seas" not in "".join(map(str, check_properties({"f": file})))
 
 
 def test_the_preflight_accepts_a_kraft_mode_broker_if_the_metadata_is_already_migrated() -> None:

@@ -1,15 +1,20 @@
 """A controller, the preflight and the status agree on the settings without which a cluster admits more clients."""
 
 import json
+from contextlib import nullcontext
 
 import pytest
+import trio
 from msgspec.structs import replace
 
 from pykraft.cli.controller.settings import configure
 from pykraft.cli.main import parse
-from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.server.migration.protection_guard import UnprotectedError, require_protection
 from pykraft.testing import controller, simulated_brokers, small_zookeeper
 from pykraft.testing.controllers import start
+from pykraft.testing.migration.handle import stages_of
+from pykraft.testing.migration.nodes import edit_config
 from pykraft.toolkit.migration.preflight.properties import check_absent_controller, check_properties
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
 from pykraft.zookeeper.acls import PERM_ALL, PERM_WRITE, ZkAcl
@@ -79,9 +84,58 @@ def test_an_acl_that_is_added_while_the_controller_waits_for_brokers_prevents_th
 
 
 @pytest.mark.integration
-def test_a_znode_whose_acls_were_removed_is_no_reason_to_wait(guarded):
-    store_acls(zookeeper := small_zookeeper([0], {"orders": 1}))
-    reach_dual_write(zookeeper)
+def test_an_empty_kafka_acl_keeps_the_controller_waiting_and_gets_both_remedies(guarded, caplog):
+    (zookeeper := small_zookeeper([0], {"orders": 1})).create("/kafka-acl", None)
+    with controller(node_id=3000, zookeeper=zookeeper):
+        until(lambda: f"has no {AUTHORIZER}" in caplog.text, "the controller waits", deadline_s=DEADLINE_S)
+    assert (STANDARD_AUTHORIZER in caplog.text, "empty value" in caplog.text) == (True, True)
+    assert "migration" not in zookeeper.get_children("/")
+
+
+def keep_rules_elsewhere(m):
+    """Make the brokers' authorizer one that has no znodes."""
+    for path in sorted((each for each in m.zookeeper.tree.nodes if each.startswith("/kafka-acl")), reverse=True):
+        m.zookeeper.delete(path)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("settings", "is_running", "problem"),
+    [
+        ({}, True, None),
+        ({"authorizer_class_name": ENFORCING[AUTHORIZER]}, True, "although the brokers have an authorizer"),
+        ({}, False, "no broker has told it"),
+    ],
+)
+def test_the_guard_asks_the_brokers_if_zookeeper_shows_no_authorizer(migrated, settings, is_running, problem):
+    m = migrated("quorum", brokers=1, **settings)
+    keep_rules_elsewhere(m)
+    if not is_running:
+        registration = m.zookeeper.get("/brokers/ids/1")
+        m.broker(1).kill()
+        m.zookeeper.create("/brokers/ids/1", registration)
+
+    async def guard():
+        await require_protection(m.zookeeper.connect(), ControllerConfig())
+
+    with pytest.raises(UnprotectedError, match=problem) if problem else nullcontext():
+        trio.run(guard)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("has_znodes", [True, False])
+def test_the_status_is_blocked_if_only_the_brokers_have_an_authorizer(migrated, status, has_znodes):
+    m = migrated("quorum", authorizer_class_name=ENFORCING[AUTHORIZER], super_users="User:ANONYMOUS")
+    edit_config(stages_of(m).nodes.path(3000), {AUTHORIZER: None})
+    m.controllers.stop()
+    m.controllers.start()
+    if not has_znodes:
+        keep_rules_elsewhere(m)
+    for broker in m.brokers:
+        broker.restart("migration")
+    m.controller.migration.wait("DUAL_WRITE", timeout_s=DEADLINE_S)
+    found = status(m)
+    assert (found["verdict"], "the brokers have an authorizer" in found["kraft-brokers"]["detail"]) == ("blocked", True)
 
 
 @pytest.mark.integration

@@ -1,4 +1,7 @@
-"""A user whom a real broker denies stays denied while an operator follows docs/migration-manual.md."""
+"""A user whom a real broker denies stays denied while an operator follows docs/migration-manual.md.
+
+The broker has an authorizer and no ACL, so that it admits only its super users.
+"""
 
 import json
 import re
@@ -62,7 +65,6 @@ def test_a_denied_user_stays_denied_through_the_steps_of_the_manual(tmp_path, mo
         with AdminShell(lab.folder, broker.address) as admin:
             admin.call("create_topics", topics=[{"name": "orders", "partitions": 1, "replication_factor": 1}])
             admin.call("alter_scram", entries=[{"user": "guest", "mechanism": "SCRAM-SHA-256", "password": "guest"}])
-            admin.call("create_acls", acls=[["TOPIC", "orders", "LITERAL", "User:billing", "*", "READ", "ALLOW"]])
         login = scram_client("guest", "guest")
         with AdminShell(lab.folder, f"{HOST}:{broker.sasl_port}", config=login, name="guest") as guest:
             until(lambda: denied_count(guest) == len(ATTEMPTS), "the broker denies the guest", deadline_s=DEADLINE_S)

@@ -52,7 +52,9 @@ def test_the_tools_report_a_protected_znode_a_wrong_cluster_id_and_an_unmigrated
         return main([*words, "--json"]), capsys.readouterr().out
 
     def blockers():
-        findings = json.loads(run("migration", "preflight", "--zookeeper", m.zookeeper.address)[1])["findings"]
+        findings = json.loads(
+            run("migration", "preflight", "--zookeeper", m.zookeeper.address, "--accept", "no-properties")[1]
+        )["findings"]
         return [each["id"] for each in findings if each["severity"] == "blocker"]
 
     def status():

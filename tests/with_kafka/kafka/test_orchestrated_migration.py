@@ -32,11 +32,10 @@ def test_the_documented_commands_migrate_a_cluster_from_zookeeper_to_kraft(
     with orchestrated(tmp_path / "lab", path) as cluster:
         workload = cluster.start_clients()
         monkeypatch.chdir(tmp_path)
-        check, plan, dry, rehearse, dual_write, kraft, finalize, *_ = migration_commands()
+        plan, dry, rehearse, dual_write, kraft, finalize, *_ = migration_commands()
         assert plan.pop() == "brokers/*.properties"
         plan += [str(node.folder / "server.properties") for node in cluster.brokers]
-        for command in (check, plan):
-            assert main([word.replace("zk:2181", cluster.zookeeper.address) for word in command]) == 0
+        assert main([word.replace("zk:2181", cluster.zookeeper.address) for word in plan]) == 0
         assert parse_plan(Path("PLAN.toml").read_text()).brokers.hosts == {0: HOST, 1: HOST}
         path.rename("PLAN.toml")
         assert main(dry) == 0

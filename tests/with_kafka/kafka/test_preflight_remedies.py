@@ -52,7 +52,7 @@ def stored_messages(broker):
 def test_a_broker_restarts_only_after_the_remedies_of_the_preflight(lab, capsys):
     def blockers():
         capsys.readouterr()
-        main(["migration", "preflight", "--zookeeper", zookeeper.address, "--json"])
+        main(["migration", "preflight", "--zookeeper", zookeeper.address, "--json", "--accept", "no-properties"])
         return [each for each in json.loads(capsys.readouterr().out)["findings"] if each["severity"] == "blocker"]
 
     zookeeper = lab.zookeeper()

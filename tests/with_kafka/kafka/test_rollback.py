@@ -348,7 +348,9 @@ def test_c67_a_new_migration_does_not_start_from_the_leftovers_of_a_rolled_back_
     cluster.controller.stop()
     assert cluster.znode("/controller") == holder
     cluster.require_topics()
-    assert pykraft("migration", "preflight", "--zookeeper", cluster.zookeeper.address)[0] == 0
+    assert (
+        pykraft("migration", "preflight", "--zookeeper", cluster.zookeeper.address, "--accept", "no-properties")[0] == 0
+    )
 
 
 def test_a_rollback_with_a_broker_in_kraft_mode_keeps_all_topics(cluster: Cluster, pykraft: Command) -> None:
@@ -418,7 +420,7 @@ def test_status_works_with_apache_kafkas_own_controller(lab: Lab, capsys: pytest
     """`pykraft migration status` reads the controller's metadata log as an anonymous observer."""
     zookeeper = lab.zookeeper()
     lab.zk_broker(0, zookeeper.address)
-    assert main.main(["migration", "preflight", "--zookeeper", zookeeper.address]) == 0
+    assert main.main(["migration", "preflight", "--zookeeper", zookeeper.address, "--accept", "no-properties"]) == 0
     cluster_id = read_tree(zookeeper.address, "/cluster")["/cluster/id"].json()["id"]
     controller = lab.kraft_controller(CONTROLLER_ID, cluster_id, zookeeper=zookeeper.address)
     nodes = ["--bootstrap-controller", controller.address, "--zookeeper", zookeeper.address]

@@ -409,7 +409,7 @@ ROWS: Final = (
     admin(on.migration, OWN, FIXED, _CONFIGS, 4),
     Row("CreateTopics", on.migration, OWN, FIXED, _create_topic),
     Row("zk dump", on.migration, OWN, LINEAR, _at_zookeeper("zk dump")),
-    Row("migration preflight", on.migration, OWN, LINEAR, _at_zookeeper("migration preflight")),
+    Row("migration preflight", on.migration, OWN, LINEAR, _at_zookeeper("migration preflight --accept=no-properties")),
     Row("zk diff", on.dual_write, OWN, LINEAR, _at_zookeeper(f"zk diff {_QUORUM}")),
     Row("migration status", on.dual_write, OWN, LINEAR, _at_zookeeper(f"migration status {_QUORUM}")),
     admin(on.dual_write, OWN, FIXED, _METADATA, 12, "of one topic"),

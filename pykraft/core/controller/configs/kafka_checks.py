@@ -93,6 +93,7 @@ def kafka_rejection_reasons(config: KafkaConfig, release: Release) -> Iterator[s
     A missing setting is no reason if pykraft has a default for it. Raises ConfigError.
     """
     yield from _listeners(config, release)
+    yield from unknown_early_listeners(config)
     yield from _inter_broker(config, release)
     lists = [VOTERS, BOOTSTRAP_SERVERS, "process.roles"]
     if release >= (4, 2):
@@ -112,6 +113,17 @@ def kafka_rejection_reasons(config: KafkaConfig, release: Release) -> Iterator[s
     delay = "connection.failed.authentication.delay.ms"
     if 0 <= idle_ms <= config.integer(delay, _default(delay)):
         yield f"{delay} is not less than connections.max.idle.ms"
+
+
+def unknown_early_listeners(config: KafkaConfig) -> Iterator[str]:
+    """Yield a message for each name in early.start.listeners that is not a listener, letter for letter.
+
+    A file without listeners yields nothing, since they may come from --override. Raises ConfigError.
+    """
+    key = "early.start.listeners"
+    for name in split_list(config.known.get(key, "")):
+        if name and config.listeners and name not in config.listeners:
+            yield f"{key} has {name}, which is not among the listeners {', '.join(config.listeners)}"
 
 
 def _default(key: str) -> int:

@@ -39,7 +39,7 @@ class LeadersLog:
     """The committed metadata log of the quorum at `controllers`, each HOST:PORT. Later reads fetch only new records."""
 
     def __init__(self, controllers: Sequence[str], security: ClientSecurity | None = None) -> None:
-        self.search, self._security = LeaderSearch(controllers, security), security
+        self.search, self.security = LeaderSearch(controllers, security), security
         self._reader: LogReader | None = None
         self.unwritten = Unwritten()
         self.offset_watch = OffsetWatch()
@@ -89,7 +89,7 @@ class LeadersLog:
 
     async def prove_leader(self) -> None:
         """Find a leader that a majority currently follows, and use it for the next reads. Raises NodeRequestError."""
-        self.search.last_leader = await proven_leader(self.search.addresses, self._security)
+        self.search.last_leader = await proven_leader(self.search.addresses, self.security)
 
     async def image(self) -> MetadataImage:
         """Return the committed image, as `read` does. Raises NodeRequestError."""
@@ -174,7 +174,7 @@ class LeadersLog:
         return image
 
     async def _read_past(self, image: MetadataImage) -> None:
-        whole = await whole_history(self.search, self._security, image.offset + 1)
+        whole = await whole_history(self.search, self.security, image.offset + 1)
         directories = self.directories if whole is None else whole.directories
         directories.supersede(self.directories)
         self.directories, self._has_unread_past = directories, False

@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
-from pykraft.config.listeners import SecurityProtocol
 from pykraft.toolkit.migration.codes import Code
 from pykraft.toolkit.migration.findings import Finding, blocker, warning
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
@@ -19,11 +18,12 @@ from pykraft.toolkit.migration.settings.broker_rights import has_cluster_action,
 from pykraft.toolkit.migration.settings.logins import (
     ANONYMOUS,
     CONTROLLER_MECHANISM,
-    DEFAULT_MECHANISM,
     ENABLED_MECHANISMS,
     KEY_STORE,
     TRUST_STORE,
     Connection,
+    listeners_of,
+    mechanisms_of,
     super_users,
 )
 from pykraft.toolkit.migration.settings.setting_readers import (
@@ -85,22 +85,10 @@ def check_access(
     ]
 
 
-def _own_listeners(broker: KafkaConfig) -> Iterator[Connection]:
-    """Yield a Connection for each of a broker's listeners. A SASL listener yields one per mechanism."""
-    for name in broker.listeners or ["PLAINTEXT"]:
-        protocol = broker.protocol_map.get(name, SecurityProtocol.PLAINTEXT)
-        for mechanism in _mechanisms(broker, name) if protocol.has_sasl else [""]:
-            yield Connection(broker, name, protocol, mechanism)
-
-
-def _mechanisms(config: KafkaConfig, listener: str) -> tuple[str, ...]:
-    return config.names(config.key_for(ENABLED_MECHANISMS, listener), DEFAULT_MECHANISM)
-
-
 def _has_jaas_file(broker: KafkaConfig) -> bool:
     """Whether a broker must be using a JAAS file, because one of its SASL listeners has no sasl.jaas.config."""
     with suppress(ConfigError):
-        return any(each.mechanism and each.jaas_key not in broker for each in _own_listeners(broker))
+        return any(each.mechanism and each.jaas_key not in broker for each in listeners_of(broker))
     return True
 
 
@@ -118,7 +106,7 @@ def _listener(controller: KafkaConfig, *, has_jaas_file: bool) -> Iterator[_Prob
     if server.protocol.has_tls and not server.has_store(KEY_STORE):
         yield _Problem(blocker, Code.NO_KEY_STORE, f"has no key for {server.listener}", "set ssl.keystore.*")
     if server.protocol.has_sasl:
-        for mechanism in _mechanisms(controller, server.listener):
+        for mechanism in mechanisms_of(controller, server.listener):
             yield from _no_login(server._replace(mechanism=mechanism), has_jaas_file=has_jaas_file)
     if server.mechanism.startswith("SCRAM"):
         yield _Problem(
@@ -173,7 +161,7 @@ def _client_to_controller(client: KafkaConfig, controller: KafkaConfig) -> Itera
 def _to_controller(own: Connection, server: Connection) -> Iterator[_Problem]:
     yield from _handshake(own, server, "controllers")
     authorizer = server.config.get(AUTHORIZER)
-    if not authorizer:
+    if not authorizer or own.login_error:  # The checks of each file report such a login.
         return
     principal, allowed = server.principal_of(own), super_users(server.config)
     if principal in allowed:
@@ -198,7 +186,7 @@ def _to_controller(own: Connection, server: Connection) -> Iterator[_Problem]:
 
 def _handshake(own: Connection, server: Connection, servers: str) -> Iterator[_Problem]:
     where = f"the {servers}' listener {server.listener}"
-    if own.protocol.has_sasl and own.mechanism not in _mechanisms(server.config, server.listener):
+    if own.protocol.has_sasl and own.mechanism not in mechanisms_of(server.config, server.listener):
         remedy = f"use a mechanism of the {servers}' {ENABLED_MECHANISMS}"
         yield _Problem(blocker, Code.LOGIN_REJECTED, f"uses {own.mechanism}, which {where} has not", remedy, servers)
     elif server.accepts(own) is False:
@@ -261,7 +249,7 @@ def _further_super_users(controller: KafkaConfig, broker: KafkaConfig) -> Iterat
     """
     if not broker.is_set(AUTHORIZER) or ANONYMOUS in super_users(broker) or ANONYMOUS not in super_users(controller):
         return
-    if names := [each.listener for each in _own_listeners(broker) if _admits_anonymous(each)]:
+    if names := [each.listener for each in listeners_of(broker) if _admits_anonymous(each)]:
         yield _Problem(
             blocker,
             Code.ANONYMOUS_CLIENTS,

@@ -20,6 +20,7 @@ from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import CONTROLLER_LISTENERS, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import Properties
+from pykraft.core.controller.configs.kafka_checks import unknown_early_listeners
 from pykraft.core.controller.releases import Release
 from pykraft.core.controller.secrets import HIDDEN
 from pykraft.core.image.metadata_version import MetadataVersion
@@ -41,9 +42,11 @@ from pykraft.toolkit.migration.settings.controller_settings import (
     check_plugins,
 )
 from pykraft.toolkit.migration.settings.effective_config import EffectiveConfig, to_carry_over
+from pykraft.toolkit.migration.settings.logins import Connection, listeners_of
 from pykraft.toolkit.migration.settings.protocol_versions import parse_version
 from pykraft.toolkit.migration.settings.setting_readers import (
     ACL_AUTHORIZER,
+    AUTHORIZER,
     CONTROL_PLANE_LISTENER,
     IBP,
     MIGRATION_FLAG,
@@ -417,10 +420,38 @@ def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
         )
 
 
+def _early_listeners(file: _File) -> Iterator[Finding]:
+    for problem in unknown_early_listeners(file.config):
+        yield start_checks.rejected_by_kafka(file.name, problem)
+
+
+def _logins(file: _File) -> Iterator[Finding]:
+    """Check the logins that Kafka parses: those of the node's listeners, and those with which it connects to others."""
+    name, config, _, _ = file
+    connections = [*listeners_of(config)]
+    if _role(config) != "controller" or config.boolean(MIGRATION_FLAG):
+        connections.append(Connection.to_brokers(config))
+    if config.controller_listener_names:
+        connections.append(Connection.to_controllers(config))
+    for each in connections:
+        if error := each.login_error:
+            problem = f"is rejected by Kafka: {error}"
+            yield blocker(Code.REJECTED_BY_KAFKA, name, problem, start_checks.NO_START, about=each.jaas_key)
+
+
+_ANY_BROKER: Final = _early_listeners, _logins
 _CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], ...]]] = {
-    "": (_chroot, _zk_broker_flag, _zk_broker, _controller_listeners_of_zk_broker, _version, _zk_authorizer),
-    "broker": (_kraft_mode_too_early, _kraft_broker),
-    "controller": (_chroot, _controller_flag, _controller, _inter_broker_listener_of_controller),
+    "": (
+        _chroot,
+        _zk_broker_flag,
+        _zk_broker,
+        _controller_listeners_of_zk_broker,
+        _version,
+        _zk_authorizer,
+        *_ANY_BROKER,
+    ),
+    "broker": (_kraft_mode_too_early, _kraft_broker, *_ANY_BROKER),
+    "controller": (_chroot, _controller_flag, _controller, _inter_broker_listener_of_controller, _logins),
 }
 """The checks to run on a properties file, by its process.roles."""
 _START_CHECKS: Final[Mapping[str | None, tuple[start_checks.Check, ...]]] = {
@@ -445,16 +476,27 @@ def _lost_protection(
 ) -> Iterator[Finding]:
     """Yield a finding for each controller that would leave the ACLs unenforced, or new znodes open.
 
-    If brokers' files are given and none has the setting, the ACLs are leftovers. Only pykraft's controller needs the
+    If brokers' files are given and none has the setting, the znodes are leftovers. Only pykraft's controller needs the
     setting then, so the finding is a warning.
     """
+    has_acl_znodes = facts.has_acl_znodes or facts.has_acls
+    # Without those znodes, `controller-setting` alone reports the brokers' authorizer.
+    has_authorizer = has_acl_znodes and any(_turns_on(broker, AUTHORIZER) for broker in brokers.values())
     for name, config in controllers.items():
-        for each in missing_settings(config, has_acls=facts.has_acls, has_protected_znodes=facts.has_protected_znodes):
+        for each in missing_settings(
+            config,
+            has_authorizer=has_authorizer,
+            has_acl_znodes=has_acl_znodes,
+            has_protected_znodes=facts.has_protected_znodes,
+        ):
             if not brokers or any(_turns_on(broker, each.key) for broker in brokers.values()):
-                yield blocker(PROTECTION_CODES[each], name, each.problem, each.remedy)
+                yield blocker(PROTECTION_CODES[each.key], name, each.problem, each.remedy)
             elif not facts.is_migrated:
                 yield warning(
-                    PROTECTION_CODES[each], name, each.problem, f"pykraft's controller waits until you {each.remedy}"
+                    PROTECTION_CODES[each.key],
+                    name,
+                    each.problem,
+                    f"pykraft's controller waits until you {each.remedy}",
                 )
 
 
@@ -601,12 +643,32 @@ def _check_node_ids(
             yield blocker(
                 Code.QUORUM_VOTERS, name, f"{VOTERS} does not name the node itself", "add this controller on all nodes"
             )
-    unseen = sorted(facts.brokers.keys() - given)
-    has_unknown_id = any(config.first_key("node.id", "broker.id") in config.unknown for config in brokers.values())
-    if brokers and unseen and not has_unknown_id:
-        yield warning(
-            Code.NO_PROPERTIES,
-            f"broker {some(unseen)}",
-            "is registered, but its properties were not given",
-            "pass its server.properties with --properties; otherwise errors show only when the broker restarts",
-        )
+
+
+def check_inputs(files: Mapping[str, Mapping[str, str]], facts: SurveyedCluster, connect: str | None) -> list[Finding]:
+    """Return a blocker for each input that a preflight lacks: ZooKeeper, or the file of a controller or a broker."""
+    configs = {name: KafkaConfig.of_other_machine(properties) for name, properties in files.items()}
+    roles, ids = _each(configs, _role), _each(configs, node_id_of)
+    controllers = {name for name, role in roles.items() if "controller" in role}
+    voters = set[int]().union(*_each(configs, lambda config: {voter.id for voter in config.voters}).values())
+
+    def without_file(wanted: Iterable[int], names: set[str]) -> list[int]:
+        """A file whose id is generated or comes from a config provider may be that of any one node."""
+        unseen = sorted(set(wanted) - {ids.get(name) for name in names})
+        return unseen if len(unseen) > sum(ids.get(name, -1) < 0 for name in names) else []
+
+    findings = []
+    remedy = "pass its server.properties with --properties; otherwise errors show only when the node starts"
+    if connect is None:
+        problem = "was not read, so neither its znodes nor the list of brokers were checked"
+        findings.append(blocker(Code.NOT_COMPARED, "zookeeper", problem, "give --zookeeper"))
+    unknown_roles = configs.keys() - roles.keys()
+    if not controllers and not unknown_roles:
+        findings.append(blocker(Code.NO_PROPERTIES, "controller", "has no file among the given ones", remedy))
+    elif unseen := without_file(voters - facts.brokers.keys(), controllers | unknown_roles):
+        problem = "is a voter, but its properties were not given"
+        findings.append(blocker(Code.NO_PROPERTIES, f"controller {some(unseen)}", problem, remedy))
+    if unseen := without_file(facts.brokers, configs.keys() - controllers):
+        problem = "is registered, but its properties were not given"
+        findings.append(blocker(Code.NO_PROPERTIES, f"broker {some(unseen)}", problem, remedy))
+    return findings

@@ -84,6 +84,7 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
 
     brokers: dict[int, BrokerRegistration] = {}
     has_acls: bool = False
+    has_acl_znodes: bool = False
     has_protected_znodes: bool = False
     tokens: list[str] = []
     scram_users: list[str] = []
@@ -132,6 +133,9 @@ def check_zookeeper(
                 unread[path] = node.data
     facts = _facts(values)
     facts.has_protected_znodes = survey.has_protected_znodes
+    facts.has_acl_znodes = any(
+        path in tree or path in survey.refused for path in (paths.ACLS_LITERAL, paths.ACLS_PREFIXED)
+    )
     facts.deleted_topics = [path.rpartition("/")[2] for path in tree if path.startswith(paths.DELETE_TOPICS + "/")]
     passwords, unchecked = _passwords(controller, facts.secrets)
     # A wrong topic id has a finding of its own.

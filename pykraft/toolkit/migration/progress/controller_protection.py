@@ -1,21 +1,20 @@
-"""Asks the active controller whether it enforces the cluster's ACLs and protects new znodes, for the status."""
+"""Asks the active controller whether it keeps out the clients that the cluster has kept out, for the status."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.client.authorizers import any_has_authorizer, endpoints_of, has_authorizer
 from pykraft.client.quorum import NodeClient
-from pykraft.client.zk_reader import has_acls
+from pykraft.client.zk_reader import broker_registrations, has_acl_znodes
+from pykraft.common.address import HostPort
+from pykraft.config.listeners import SecurityProtocol
 from pykraft.core.controller.configs.effective import ConfigSource
 from pykraft.core.image.model import ResourceType, ZkMigrationState
 from pykraft.core.migration.protection import AUTHORIZER, SET_ACL, missing_settings
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
-from pykraft.protocol.messages.describe_acls_response import DescribeAclsResponseData
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
 from pykraft.protocol.messages.describe_configs_response import DescribeConfigsResponseData
 from pykraft.toolkit.migration.findings import Acceptances, blocker, blockers
@@ -26,9 +25,6 @@ from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import is_protected
 from pykraft.zookeeper.ops import protection_of_brokers
 from pykraft.zookeeper.port import ReadError, ZooKeeperPort
-
-_ANY: Final = 1
-_ACLS_OF_NOBODY: Final = DescribeAclsRequestData(_ANY, None, _ANY, "User:", None, _ANY, _ANY)
 
 
 async def with_protection_checked(
@@ -42,24 +38,35 @@ async def with_protection_checked(
     is_before_copy = facts.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
     if not (is_copied or is_before_copy) or has_wrong_zookeeper(facts):
         return facts
-    are_acls_stored = bool(facts.image.acls) if is_copied else port is not None and await has_acls(port)
-    are_znodes_protected = port is not None and await protection_of_brokers(port) is not None
-    if not (are_acls_stored or are_znodes_protected):
-        return facts
     async with log.search.connected(CONTROLLER_TIMEOUT_S) as (node, quorum):
         given = await _described_keys(node, quorum.leader_id)
         if given is None:
             given = await _evident_keys(node, port)
+    missing = missing_settings(
+        given,
+        has_authorizer=AUTHORIZER.key not in given and await _brokers_have_authorizer(facts, log, port),
+        has_acl_znodes=bool(facts.image.acls) or (port is not None and await has_acl_znodes(port)),
+        has_protected_znodes=port is not None and await protection_of_brokers(port) is not None,
+    )
     found = acceptances.apply(
-        [
-            blocker(PROTECTION_CODES[each], "the active controller", each.problem, each.remedy)
-            for each in missing_settings(given, has_acls=are_acls_stored, has_protected_znodes=are_znodes_protected)
-        ]
+        blocker(PROTECTION_CODES[each.key], "the active controller", each.problem, each.remedy) for each in missing
     )
     if is_copied:
         return replace(facts, hazards=[*found, *facts.hazards])
     reasons = [f"{each.subject} {each.problem}; {each.remedy} (id: {each.id})" for each in blockers(found)]
     return replace(facts, copy_failure=". In addition, ".join(filter(None, [*reasons, facts.copy_failure])) or None)
+
+
+async def _brokers_have_authorizer(facts: StatusFacts, log: LeadersLog, port: ZooKeeperPort | None) -> bool:
+    """Return whether a running broker, in any mode, shows an authorizer."""
+    endpoints = [] if port is None else [*endpoints_of(await broker_registrations(port))]
+    endpoints += (
+        (str(HostPort(each.host, each.port)), SecurityProtocol(each.security_protocol).name)
+        for broker in facts.image.brokers.values()
+        if not (broker.fenced or broker.is_migrating_zk_broker)
+        for each in broker.listeners
+    )
+    return bool(await any_has_authorizer(endpoints, log.security))
 
 
 async def _described_keys(node: NodeClient, node_id: int) -> Collection[str] | None:
@@ -76,7 +83,7 @@ async def _described_keys(node: NodeClient, node_id: int) -> Collection[str] | N
 async def _evident_keys(node: NodeClient, port: ZooKeeperPort | None) -> Collection[str]:
     """Return the keys that a controller must have, judging by its response to DescribeAcls and by /migration."""
     keys = set()
-    if (await node.ask(_ACLS_OF_NOBODY, DescribeAclsResponseData)).error_code != ErrorCode.SECURITY_DISABLED:
+    if await has_authorizer(node) is not False:
         keys.add(AUTHORIZER.key)
     if port is not None:
         (acls,) = await port.read_acls([paths.MIGRATION])

@@ -49,8 +49,8 @@ BROKER_SESSION_TIMEOUT: Final = "broker.session.timeout.ms"
 """The key of KRaft's counterpart to zookeeper.session.timeout.ms, after which a silent broker loses its leaderships."""
 HEARTBEAT_INTERVAL: Final = "broker.heartbeat.interval.ms"
 HEARTBEATS_PER_SESSION_MIN: Final = 3
-PROTECTION_CODES: Final = {protection.AUTHORIZER: Code.AUTHORIZER, protection.SET_ACL: Code.ZOOKEEPER_ACL}
-"""The code of the finding about each protecting setting that a controller lacks."""
+PROTECTION_CODES: Final = {protection.AUTHORIZER.key: Code.AUTHORIZER, protection.SET_ACL.key: Code.ZOOKEEPER_ACL}
+"""The code of the finding about each protecting setting that a controller lacks, by its key."""
 
 _TOKEN_KEYS: Final = ("delegation.token.secret.key", "delegation.token.master.key")
 _SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {

@@ -5,13 +5,14 @@ Source: ChannelBuilders.java, JaasContext.loadServerContext, DefaultKafkaPrincip
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, Self
 
 from pykraft.common.java.text import trim
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
 from pykraft.config.listeners import SecurityProtocol, parse_protocol
 from pykraft.config.providers import placeholders
+from pykraft.core.controller.secrets import HIDDEN
 from pykraft.security.jaas import LoginModule, parse_jaas
 from pykraft.security.settings import SecurityError
 from pykraft.toolkit.migration.settings.setting_readers import (
@@ -83,11 +84,23 @@ class Connection(NamedTuple):
 
     @property
     def login(self) -> LoginModule | None:
-        """The parsed sasl.jaas.config, or None if it is missing, masked, or a config provider's placeholder."""
+        """The parsed sasl.jaas.config, or None if it is missing, masked, a placeholder, or has a `login_error`."""
         try:
             return parse_jaas(self.config.written.get(self.jaas_key, ""), self.jaas_key)
         except SecurityError:
             return None
+
+    @property
+    def login_error(self) -> str | None:
+        """Why Kafka cannot parse this connection's sasl.jaas.config. None also if the file does not show the value."""
+        text = self.config.written.get(self.jaas_key)
+        if not self.mechanism or text is None or text == HIDDEN or any(placeholders(text)):
+            return None
+        try:
+            parse_jaas(text, self.jaas_key)
+        except SecurityError as error:
+            return str(error)
+        return None
 
     @property
     def user(self) -> str | None:
@@ -143,6 +156,19 @@ class Connection(NamedTuple):
         """The listener's ssl.client.auth. For a SASL listener, Kafka reads only the listener-prefixed key."""
         key = self.config.key_for("ssl.client.auth", self.listener)
         return "none" if self.protocol.has_sasl and key == "ssl.client.auth" else self.config.get(key, "none").lower()
+
+
+def listeners_of(node: KafkaConfig) -> Iterator[Connection]:
+    """Yield a Connection for each of a node's listeners. A SASL listener yields one per mechanism."""
+    for name in node.listeners or ["PLAINTEXT"]:
+        protocol = node.protocol_map.get(name, SecurityProtocol.PLAINTEXT)
+        for mechanism in mechanisms_of(node, name) if protocol.has_sasl else [""]:
+            yield Connection(node, name, protocol, mechanism)
+
+
+def mechanisms_of(node: KafkaConfig, listener: str) -> tuple[str, ...]:
+    """Return the SASL mechanisms that a node enables on a listener."""
+    return node.names(node.key_for(ENABLED_MECHANISMS, listener), DEFAULT_MECHANISM)
 
 
 def super_users(config: KafkaConfig) -> list[str]:

@@ -402,9 +402,14 @@ def _controller_settings(name: str, config: KafkaConfig) -> Iterator[Finding]:
             about="listeners",
         )
     for problem in (*problems, *(text.partition("; pykraft")[0] for text in kafka_rejection_reasons(config, _KAFKA))):
-        yield blocker(
-            Code.REJECTED_BY_KAFKA, name, f"is rejected by Kafka: {problem}", NO_START, about=_first_key(problem)
-        )
+        yield rejected_by_kafka(name, problem)
+
+
+def rejected_by_kafka(name: str, problem: str) -> Finding:
+    """Return the blocker for a file that Kafka's validation rejects. `problem` begins with the setting's key."""
+    return blocker(
+        Code.REJECTED_BY_KAFKA, name, f"is rejected by Kafka: {problem}", NO_START, about=_first_key(problem)
+    )
 
 
 _QUORUM: Final = (_quorum, _controller_listener_names)

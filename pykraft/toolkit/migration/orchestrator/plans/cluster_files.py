@@ -18,6 +18,7 @@ from pykraft.core.controller.releases import Release
 from pykraft.core.controller.secrets import HIDDEN
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.metadata_version import MetadataVersion
+from pykraft.core.migration import protection
 from pykraft.toolkit.migration.codes import Code
 from pykraft.toolkit.migration.findings import Finding, Severity, blocker, blockers, warning
 from pykraft.toolkit.migration.orchestrator.plans.node_files import DUE
@@ -39,7 +40,7 @@ from pykraft.toolkit.migration.preflight.release_limits import check_releases, i
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
 from pykraft.toolkit.migration.settings import start_checks
 from pykraft.toolkit.migration.settings.confluent_server import check_confluent_server
-from pykraft.toolkit.migration.settings.controller_settings import PROTECTION_CODES, BrokerSettings
+from pykraft.toolkit.migration.settings.controller_settings import BrokerSettings
 from pykraft.toolkit.migration.settings.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings, to_carry_over
 from pykraft.toolkit.migration.settings.logins import CONTROLLER_MECHANISM, Connection, client_login
 from pykraft.toolkit.migration.settings.protocol_versions import other_version, parse_version
@@ -63,7 +64,9 @@ _ABOUT_IDS: Final = (Code.BROKER_ID, Code.GENERATED_BROKER_ID, Code.NODE_ID)
 _RELEASE_OPTION: Final = re.compile(r"""--release-version[ =]+['"\\]*(\d[\w.-]*)""")
 _CLUSTER_ID_OPTION: Final = re.compile(r"""--cluster-id[ =]+['"\\]*([\w-]{22})(?![\w-])""")
 _VOTER_OPTIONS: Final = re.compile(r"--standalone|--initial-controllers|\s-[sI]\b")
-_AWAITED: Final = {setting.problem for setting in PROTECTION_CODES}
+_AWAITED: Final = {
+    each.problem for each in (protection.AUTHORIZER, protection.SUGGESTED_AUTHORIZER, protection.SET_ACL)
+}
 _PYKRAFT_CONTROLLER: Final = re.compile(r"""\bpykraft['"]? +controller\b|\b(?:restart|start|stop) +pykraft""")
 
 
