@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+from functools import partial
 
 from pykraft.cli.shared.cluster_common import (
     accept_option,
@@ -21,6 +22,8 @@ from pykraft.toolkit.migration.finalize import (
     compare_directory,
     compare_quorum,
     delete_controller_znode,
+    differences_of_directory,
+    differences_of_quorum,
     finalize,
 )
 from pykraft.toolkit.migration.findings import Acceptances
@@ -34,7 +37,7 @@ def add_finalize(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Finalize a migration. This cannot be rolled back, so the command first checks that the metadata copy is"
         " complete, that no broker is registered in ZooKeeper mode, that no partition is being reassigned, and that"
-        " the log is not older than ZooKeeper. The last check needs --zookeeper. If that ZooKeeper is gone for good,"
+        " ZooKeeper has nothing that the log lacks. The last check needs --zookeeper. If ZooKeeper is gone for good,"
         f" `--accept {NOT_COMPARED_ID}` finalizes without it.\n"
         "With --data, the data directory of a stopped pykraft controller, the command then finalizes: it runs the"
         " controller on a private port, without zookeeper.metadata.migration.enable, until POST_MIGRATION is in the"
@@ -100,8 +103,14 @@ async def _compare(options: argparse.Namespace) -> Comparison:
     try:
         async with zookeeper(options) as port:
             facts = await zookeeper_facts(port, before_copy=False, ask_timeout_s=0)
+            if options.data is not None:
+                found, differences = (
+                    compare_directory(facts, options.data),
+                    partial(differences_of_directory, port, facts, options.data),
+                )
+            else:
+                log = LeadersLog(options.bootstrap_controller, client_security(options))
+                found, differences = await compare_quorum(facts, log), partial(differences_of_quorum, port, log)
+            return found if found.is_older or found.obstacle else Comparison(differences=await differences())
     except (ZooKeeperError, ZnodeError) as error:
         return Comparison(obstacle=f"ZooKeeper cannot be read ({error})")
-    if options.data is not None:
-        return compare_directory(facts, options.data)
-    return await compare_quorum(facts, LeadersLog(options.bootstrap_controller, client_security(options)))

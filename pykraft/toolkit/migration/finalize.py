@@ -6,11 +6,14 @@ As in Apache Kafka, a controller that becomes active without zookeeper.metadata.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import trio
 
+from pykraft.common.terminal import one_line
+from pykraft.common.wording import some
 from pykraft.core.controller.activation import FINALIZE_FORCE
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.image.metadata_image import MetadataImage
@@ -18,14 +21,18 @@ from pykraft.core.image.model import ZkMigrationState
 from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.core.log.quorum_state import read_quorum_state
 from pykraft.core.migration import claim_record, refused_logs
+from pykraft.core.migration.operations import ZkOperation
 from pykraft.core.migration.refused_logs import EpochStart, Unreadable
 from pykraft.errors import PykraftError
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.server.node import run_node
 from pykraft.server.settings import NodeSettings
-from pykraft.toolkit.log.errors import NotALogError
+from pykraft.toolkit.log.errors import LogError, NotALogError
 from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.migration.codes import Code
+from pykraft.toolkit.migration.comparison.live_comparison import NoAuthTolerantClient
+from pykraft.toolkit.migration.comparison.zk_comparison import Compare, UnknownSecrets, missing_operations
+from pykraft.toolkit.migration.comparison.znode_differences import harms_only_a_rollback, missing_id, unaccepted
 from pykraft.toolkit.migration.findings import Acceptances, finding_id
 from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 from pykraft.toolkit.migration.progress.status import (
@@ -36,6 +43,7 @@ from pykraft.toolkit.migration.progress.status import (
     identifying_offsets,
     is_of_another_log,
 )
+from pykraft.toolkit.migration.progress.status_facts import missing_writes, status_facts
 from pykraft.toolkit.migration.tasks import background_tasks
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data, require_applied
@@ -68,10 +76,14 @@ class FinalizeResult(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    """Whether the metadata log `is_older` than ZooKeeper, or the `obstacle` that has prevented the comparison."""
+    """Whether the metadata log `is_older` than ZooKeeper, or the `obstacle` that has prevented the comparison.
+
+    `differences` are the znodes that differ from the log, other than by a change that was yet to be written.
+    """
 
     is_older: bool = False
     obstacle: str | None = None
+    differences: Sequence[ZkOperation] = ()
 
 
 async def finalize(
@@ -91,7 +103,8 @@ async def finalize(
     if comparison.is_older:
         gates.append(
             "older-log: the metadata log is older than ZooKeeper, and finalizing would lose the later changes, new"
-            " topics included: see `pykraft migration status`"
+            " topics included. Finalize the newest data directory of this controller instead. If that is lost, roll"
+            " back with `pykraft migration rollback`, which keeps what ZooKeeper has"
         )
     elif comparison.obstacle is not None:
         gates.append(
@@ -100,6 +113,16 @@ async def finalize(
             f" gone and you are sure that this is the newest log, give `--accept {NOT_COMPARED_ID}`"
         )
         if acceptances.accepts(NOT_COMPARED_ID):
+            waived.append(gates[-1])
+    if comparison.differences:
+        subjects = list(dict.fromkeys(each.subject for each in comparison.differences))
+        gates.append(
+            f"ZooKeeper differs from the metadata log in {one_line(some(subjects))}: another program has changed the"
+            " znodes, or the controller has dropped a write. Finalizing keeps only the log's values. With the"
+            " controller running, `pykraft zk diff` shows both, and you can set a value that you want to keep through"
+            f" the Admin API. To give up ZooKeeper's values, give `--accept {missing_id(subjects)}`"
+        )
+        if not unaccepted([*comparison.differences], acceptances):
             waived.append(gates[-1])
     if gates == waived and directory is not None:
         if renamed := StoredLog.at(directory).renamed_segments:
@@ -131,6 +154,33 @@ async def compare_quorum(zookeeper: ZooKeeperFacts, log: LeadersLog) -> Comparis
     quorum, _ = await log.read()
     other_id = None if zookeeper.cluster_id is None else await log.other_cluster_id(zookeeper.cluster_id, quorum)
     return _comparison(zookeeper, is_older=is_older, is_other_cluster=other_id is not None)
+
+
+async def differences_of_quorum(port: ZooKeeperPort, log: LeadersLog) -> list[ZkOperation]:
+    """Return what the status finds different between ZooKeeper and the log. Raises NodeRequestError, ZooKeeperError."""
+    return (await missing_writes(log, port, await status_facts(log, port, lag_max=0), only_unwritten=False))[0]
+
+
+async def differences_of_directory(
+    port: ZooKeeperPort, zookeeper: ZooKeeperFacts, directory: Path
+) -> list[ZkOperation]:
+    """Return the differences between ZooKeeper and the log of a stopped controller. Raises LogError, ZooKeeperError.
+
+    A controller may stop before it has written its last changes. So a znode counts only if it also differs from the
+    log at the offset in /migration.
+    """
+    assert zookeeper.migration is not None
+    log, closed = StoredLog.at(directory), NoAuthTolerantClient(port)
+    images = [log.image()]
+    if zookeeper.migration.kraft_metadata_offset < images[0].offset:
+        with suppress(LogError):  # The records at that offset may have been deleted.
+            images.insert(0, log.image(zookeeper.migration.kraft_metadata_offset))
+
+    async def read(compare: Compare) -> list[ZkOperation]:
+        *_, last = (compare(image) for image in images)  # Each call keeps the znodes that have differed in all calls.
+        return [each for each in closed.left_out_of(last) if each.ops and not harms_only_a_rollback(each)]
+
+    return await missing_operations(closed.port, read, UnknownSecrets(), 0)
 
 
 def _comparison(zookeeper: ZooKeeperFacts, *, is_older: bool, is_other_cluster: bool) -> Comparison:

@@ -155,7 +155,7 @@ async def with_all_znodes_compared(
     """
     if not _is_copied(facts) or not has_taken_over(facts):
         return facts
-    writes, closed = await _missing_writes(log, port, facts, only_unwritten=False)
+    writes, closed = await missing_writes(log, port, facts, only_unwritten=False)
     writes = unaccepted(writes, acceptances)
     readable = NoAuthTolerantClient(port).port
     return replace(
@@ -243,7 +243,7 @@ def _needs_comparison(facts: StatusFacts, log: LeadersLog) -> bool:
     return is_old or facts.unwritten > facts.lag_max or bool(unwritten.hidden)
 
 
-async def _missing_writes(
+async def missing_writes(
     log: LeadersLog, port: ZooKeeperPort, facts: StatusFacts, *, only_unwritten: bool
 ) -> tuple[list[ZkOperation], list[str]]:
     """Compare ZooKeeper with the metadata log, and return (missing writes, paths of unreadable znodes).
@@ -275,7 +275,7 @@ async def _compare_znodes(log: LeadersLog, port: ZooKeeperPort, facts: StatusFac
     """
     offset = facts.image.offset
     last_change = max((change.offset for change in log.unwritten.changes), default=offset)
-    writes, closed = await _missing_writes(log, port, facts, only_unwritten=True)
+    writes, closed = await missing_writes(log, port, facts, only_unwritten=True)
     differences = len(writes)
     if closed and not differences:
         if facts.unwritten <= facts.lag_max:
