@@ -14,11 +14,14 @@ from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.properties import Properties
 from pykraft.toolkit.migration.orchestrator.plans.controller_files import LOG_DIRECTORY, Quorum
 from pykraft.toolkit.migration.orchestrator.plans.format_command import LAST_RELEASE
-from pykraft.toolkit.migration.orchestrator.plans.new_plan import PlanRequest, existing_copies, write_plan
+from pykraft.toolkit.migration.orchestrator.plans.new_plan import PlanRequest, backups_of, existing_copies, write_plan
+from pykraft.toolkit.migration.orchestrator.plans.plan import read_plan
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
+from pykraft.toolkit.migration.progress.status_facts import BROKER_TIMEOUT_S
 from pykraft.toolkit.migration.progress.zk_survey import (
     dynamic_configs,
     granted_sessions,
+    moved_brokers,
     read_cluster_id,
     registered_brokers,
 )
@@ -40,7 +43,9 @@ def add_plan(parser: argparse.ArgumentParser) -> None:
         "Write a plan for `pykraft migration run`, with the brokers that are registered in ZooKeeper. With the brokers'"
         " files, also write a complete file for each controller, so that the cluster behaves as before. The files go to"
         " nodes/ next to the plan, readable only for you; no file is overwritten. The plan's commands assume ssh and"
-        " systemd: edit them for your hosts."
+        " systemd: edit them for your hosts.\n"
+        "To roll back a migration by hand, give the present file of every broker and controller. Each broker's settings"
+        " for ZooKeeper mode must lie beside its file, under the same name plus .before-migration."
     )
     parser.epilog = (
         "example: pykraft migration plan PLAN.toml --zookeeper zk:2181 --voters 3000@c1,3001@c2,3002@c3"
@@ -54,7 +59,7 @@ def add_plan(parser: argparse.ArgumentParser) -> None:
         type=_voters,
         required=True,
         metavar="ID@HOST[:PORT],…",
-        help=f"the new KRaft controllers (default port: {CONTROLLER_PORT})",
+        help=f"the KRaft controllers (default port: {CONTROLLER_PORT})",
     )
     parser.add_argument(
         "--properties",
@@ -105,7 +110,8 @@ async def _plan(options: argparse.Namespace) -> int:
     broker_files = {str(path): Properties.read(path) for path in options.properties}
     async with zookeeper(options) as port:
         facts = SurveyedCluster(brokers=await registered_brokers(port), cluster_id=await read_cluster_id(port))
-        broker_files = broker_files or existing_copies(options.plan, facts.brokers)
+        moved = await moved_brokers(port, BROKER_TIMEOUT_S)
+        broker_files = broker_files or existing_copies(options.plan, {*facts.brokers, *(moved or ())})
         facts.broker_configs = await dynamic_configs(port)
         facts.granted_ms = await granted_sessions(port, broker_files.values())
     voters: dict[int, _Voter] = options.voters
@@ -116,16 +122,21 @@ async def _plan(options: argparse.Namespace) -> int:
             {id_: each.address for id_, each in voters.items()}, options.quorum == "dynamic", options.log_dir
         ),
         broker_files=broker_files,
+        backups=backups_of(broker_files),
+        moved=moved,
         release=options.release,
         zk_tls_config_file=None if options.zk_tls_config_file is None else str(options.zk_tls_config_file.absolute()),
     )
     files, notes = write_plan(options.plan, request, facts)
+    brokers = sorted(read_plan(options.plan).brokers.hosts)
     if options.json:
-        ids = {"brokers": sorted(facts.brokers), "controllers": sorted(voters)}
+        ids = {"brokers": brokers, "controllers": sorted(voters)}
         print(json.dumps({"plan": str(options.plan), **ids, "files": list(map(str, files)), "notes": notes}))
     else:
-        print(f"{options.plan} has {len(facts.brokers)} brokers and {len(voters)} controllers.")
+        print(f"{options.plan} has {len(brokers)} brokers and {len(voters)} controllers.")
         for line in (*(f"Wrote {path}." for path in files), *notes):
             print(line)
         print(f"Edit the plan's commands, then run `pykraft migration run {options.plan} --until finalized --dry-run`.")
+        if moved:
+            print(f"To go back instead, run `pykraft migration rollback {options.plan} --dry-run`.")
     return DONE

@@ -188,6 +188,20 @@ async def zookeeper_facts(
     )
 
 
+async def moved_brokers(port: ZooKeeperPort, ask_timeout_s: float) -> frozenset[int] | None:
+    """Return the brokers that are known to have left ZooKeeper mode, or None if ZooKeeper shows no migration.
+
+    ZooKeeper lists no broker in KRaft mode, so such a broker is known only by its replicas.
+    """
+    with suppress(znodes.ZnodeError):  # The preflight reports a malformed znode.
+        facts = await zookeeper_facts(port, before_copy=False, ask_timeout_s=ask_timeout_s)
+        is_claimed = facts.controller is not None and facts.controller.is_kraft
+        if is_claimed or facts.migration is not None:
+            facts = await zookeeper_facts(port, before_copy=True, ask_timeout_s=ask_timeout_s)
+            return frozenset({*facts.brokers, *facts.replicas} if is_claimed else facts.ready)
+    return None
+
+
 async def registration_facts(port: ZooKeeperPort, broker_id: int, query_timeout_s: float | None) -> ZooKeeperFacts:
     """Read one broker's registration and no other znode. With a timeout, also query the broker. Raises ZnodeError."""
     found = await get_data(port, paths.broker_id(broker_id))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import PurePath
 from typing import Final
@@ -20,7 +20,7 @@ from pykraft.toolkit.migration.orchestrator.plans.format_command import (
     format_command,
     install_command,
 )
-from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode, has_generated_id, mode_of
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import has_generated_id
 from pykraft.toolkit.migration.orchestrator.plans.plan import REVERSIBLE_DAYS, SETTLE_S, PlanError, parse_plan
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
 from pykraft.toolkit.migration.settings.protocol_versions import parse_version
@@ -133,37 +133,50 @@ def brokers_release(brokers: Mapping[str, KafkaConfig]) -> str | None:
     return next(iter(texts.values()), None)
 
 
-def match_brokers(files: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> dict[int, str]:
+def host_in_file(config: KafkaConfig) -> str | None:
+    """Return the host of the inter-broker listener in a broker's file, or None if the file names no single host."""
+    with suppress(ConfigError):
+        address = (config.advertised_listeners or config.listeners).get(config.inter_broker_listener_name)
+        if address is not None and address.host not in ("", "0.0.0.0", "::"):
+            return str(address).rpartition(":")[0]
+    return None
+
+
+def match_brokers(
+    files: Mapping[str, KafkaConfig], facts: SurveyedCluster, moved: Collection[int] | None = None
+) -> dict[int, str]:
     """Map broker ids to the names of their properties files.
 
-    Raises PlanError unless each registered broker has exactly one file.
+    `moved` is None before a migration. During one it has the brokers that are known to have left ZooKeeper mode, and a
+    file may be that of a broker which ZooKeeper does not list. Raises PlanError unless each registered or moved broker
+    has exactly one file.
     """
     names: dict[int, str] = {}
     for name, config in files.items():
         try:
-            node_id = _broker_id(name, config, facts)
+            node_id = _broker_id(name, config, facts, moved)
         except ConfigError as error:
             raise PlanError(f"{name}: {error}") from error
         if names.setdefault(node_id, name) != name:
             raise PlanError(f"{names[node_id]} and {name} are both files of broker {node_id}: give one for each broker")
-    if missing := sorted(facts.brokers.keys() - names.keys()):
+    if missing := sorted({*facts.brokers, *(moved or ())} - names.keys()):
         raise PlanError(f"the file of broker {some(missing)} is missing: add it to --properties")
     return dict(sorted(names.items()))
 
 
-def _broker_id(name: str, config: KafkaConfig, facts: SurveyedCluster) -> int:
+def _broker_id(name: str, config: KafkaConfig, facts: SurveyedCluster, moved: Collection[int] | None) -> int:
     """Return the id of the broker that a properties file belongs to.
 
     Tries the configured id, then the advertised addresses, then a number in the file's path. Raises PlanError.
     """
-    if mode_of(config) is not Mode.ZOOKEEPER:
-        raise PlanError(f"{name} is not the file of a broker in ZooKeeper mode: give the files from before a migration")
-    if not has_generated_id(config) and config.first_key("node.id", "broker.id") not in config.unknown:
-        if config.node_id not in facts.brokers:
-            raise PlanError(f"{name} is the file of broker {config.node_id}, which is not registered: start the broker")
-        return config.node_id
+    is_known = not has_generated_id(config) and config.first_key("node.id", "broker.id") not in config.unknown
+    if is_known and (node_id := config.node_id) is not None:
+        if moved is None and node_id not in facts.brokers:
+            raise PlanError(f"{name} is the file of broker {node_id}, which is not registered: start the broker")
+        return node_id
+    ids = {*facts.brokers, *(moved or ())}
     numbers = (set(map(int, re.findall(r"\d{1,10}", part))) for part in reversed(PurePath(name).parts[-2:]))
-    for found in (brokers_advertising(config, facts), *(each & facts.brokers.keys() for each in numbers)):
+    for found in (brokers_advertising(config, facts), *(each & ids for each in numbers)):
         if len(found) == 1:
             return next(iter(found))
     raise PlanError(f"{name} has neither the id nor the addresses of one broker: name it broker-ID.properties")

@@ -26,10 +26,11 @@ from pykraft.toolkit.migration.orchestrator.plans.first_plan import (
     broker_host,
     brokers_release,
     first_plan,
-    match_brokers,
+    host_in_file,
 )
 from pykraft.toolkit.migration.orchestrator.plans.format_command import LAST_RELEASE, SCRIPT, SCRIPT_FILE
-from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
+from pykraft.toolkit.migration.orchestrator.plans.given_files import GivenFiles
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import BEFORE_MIGRATION, Kind
 from pykraft.toolkit.migration.orchestrator.plans.plan import PlanError
 from pykraft.toolkit.migration.orchestrator.plans.shared_hosts import Footprint, footprint, shared
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
@@ -38,6 +39,7 @@ from pykraft.toolkit.migration.settings.protocol_versions import parse_version
 from pykraft.toolkit.migration.settings.setting_readers import IBP
 
 PASSWORD_BYTES: Final = 24
+UNKNOWN_HOST: Final = "unknown.invalid"
 
 
 class PlanRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,12 +47,17 @@ class PlanRequest(msgspec.Struct, frozen=True, kw_only=True):
 
     `hosts` maps each controller id to the host used in the plan's commands. `release` is the brokers' Kafka release,
     needed if their properties files do not state it.
+
+    During a migration, `broker_files` may include those of the controllers. `backups` has the `.before-migration` of a
+    file under that file's name, and `moved` is as for `match_brokers`.
     """
 
     zookeeper: str
     hosts: Mapping[int, str]
     quorum: Quorum
     broker_files: Mapping[str, Properties] = {}
+    backups: Mapping[str, Properties] = {}
+    moved: frozenset[int] | None = None
     release: str | None = None
     zk_tls_config_file: str | None = None
 
@@ -64,16 +71,20 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
         raise PlanError(f"{path} exists: remove it, or give another name")
     if len(set(request.quorum.addresses.values())) < len(request.hosts):
         raise PlanError("two controllers have the same address: give each its own host or port")
-    copies = {node_id: path.parent / BROKER_FILE.format(id=node_id) for node_id in facts.brokers}
-    files = request.broker_files or existing_copies(path, facts.brokers)
-    configs = {name: KafkaConfig.of_other_machine(file) for name, file in files.items()}
-    names = match_brokers(configs, facts) if files else {}
-    brokers = {name: configs[name] for name in names.values()}
-    release, notes = _release(brokers, request)
-    contents = _copies({copies[node_id]: (name, bytes(files[name])) for node_id, name in names.items()})
-    layers = {name: EffectiveConfig(configs[name], node_id, facts.live) for node_id, name in names.items()}
-    controllers, advice = _controllers(path.parent, to_carry_over(layers), request)
+    given = GivenFiles(request.broker_files, request.backups, request.hosts, request.moved, facts)
+    names, configs = given.brokers, given.originals
+    release, notes = _release({name: configs[name] for name in names.values()}, request)
+    contents = _copies(given.copies(path.parent))
+    if given.has_begun:
+        controllers, advice = dict[Path, bytes](), given.notes()
+    else:
+        layers = {name: EffectiveConfig(configs[name], node_id, facts.live) for node_id, name in names.items()}
+        controllers, advice = _controllers(path.parent, to_carry_over(layers), request)
     hosts = {id_: broker_host(broker, configs.get(names.get(id_, ""))) for id_, broker in facts.brokers.items()}
+    for node_id in names.keys() - hosts.keys():
+        hosts[node_id] = host_in_file(configs[names[node_id]]) or UNKNOWN_HOST
+        if hosts[node_id] == UNKNOWN_HOST:
+            notes.append(f"{names[node_id]} names no host: write that of broker {node_id} into [brokers.hosts].")
     plan = first_plan(
         request.zookeeper,
         facts.cluster_id,
@@ -88,9 +99,9 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
         release=release,
         quorum=request.quorum,
     )
-    _require_unshared(
-        request, [_broker(id_, host, configs.get(names.get(id_, "")), facts) for id_, host in hosts.items()]
-    )
+    if not given.has_begun:
+        brokers = [_broker(id_, hosts[id_], configs.get(names.get(id_, "")), facts) for id_ in facts.brokers]
+        _require_unshared(request, brokers)
     contents |= controllers | _script(path.parent / SCRIPT_FILE)
     _create({path: plan.encode(), **contents})
     return list(contents), [*notes, *advice]
@@ -103,6 +114,11 @@ def existing_copies(path: Path, broker_ids: Iterable[int]) -> dict[str, Properti
     """
     copies = (path.parent / BROKER_FILE.format(id=node_id) for node_id in broker_ids)
     return {str(copy): Properties.read(copy) for copy in copies if exists(copy)}
+
+
+def backups_of(names: Iterable[str]) -> dict[str, Properties]:
+    """Read the `.before-migration` beside each file that has one. Raises ConfigError, UserFileError."""
+    return {name: Properties.read(path) for name in names if exists(path := Path(name + BEFORE_MIGRATION))}
 
 
 def _release(brokers: Mapping[str, KafkaConfig], request: PlanRequest) -> tuple[str, list[str]]:
@@ -149,7 +165,7 @@ def _script(path: Path) -> dict[Path, bytes]:
 
 
 def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:
-    """Return {target path: content} for the brokers' properties files that have not been copied yet.
+    """Return {target path: content} for the nodes' properties files that have not been copied yet.
 
     Raises PlanError if a target already exists with other content.
     """
