@@ -137,6 +137,13 @@ class Difference(Enum):
         "The topic is deleted.",
         "the topic stays, although a client was promised its deletion",
     )
+    LATE_WRITE = Entry(
+        "A write that ZooKeeper's controller has in flight at the claim can arrive after the copy has read its znode."
+        " The sync then erases it.",
+        "The first sync takes such a change into the metadata log.",
+        "a config, quota, user or ACL that was acknowledged during the takeover is lost",
+        is_ordinary=True,
+    )
     CONTROLLER_EPOCH = Entry(
         "The claim raises `/controller_epoch` by one. Partition states get the quorum's epoch, which can be higher.",
         "The claim raises `/controller_epoch` above the quorum's epoch.",

@@ -442,7 +442,7 @@ class Runner:
         tries = self._tries[_Restart.of(step)]
         if step.discards_log and step.node.mode is Mode.KRAFT:  # The broker became unchecked during that restart.
             tries = self._tries[_Restart(step.node.node_id, Mode.KRAFT)]
-        if tries and trio.current_time() - self._executed_s < NORMAL_RESTART_S:
+        if tries and step.node.is_starting and trio.current_time() - self._executed_s < NORMAL_RESTART_S:
             return Step(Action.WAIT, step.phase, reasons=(awaited(step.node),), advice=(step.no_effect, *step.advice))
         if tries >= (TRIES_MAX if step.node.runs else 1):
             return Step(

@@ -103,6 +103,12 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses of running controllers that do not listen."""
     is_log_unread: bool = False
     """Whether a rollback has yet to compare the log with ZooKeeper, and cannot read the log."""
+    may_restart_quorum: bool = False
+    """Whether an interrupted rollback has left the log unread, and a start of the controllers was known to be safe."""
+    has_later_epoch: bool = False
+    """Whether a partition's state has a later controller epoch than /controller_epoch, which prevents its elections."""
+    wrong_users: Mapping[int, Sequence[str]] = {}
+    """For each KRaft-mode broker, the SCRAM users that it has otherwise than the metadata log."""
     is_last_change_a_stop: bool = False
     """Whether a rollback has stopped a controller, and has changed no other node since."""
     following: Following = msgspec.field(default_factory=Following)

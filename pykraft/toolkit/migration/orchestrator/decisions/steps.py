@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.common.terminal import one_line
+from pykraft.common.wording import some
 from pykraft.toolkit.migration.codes import Code
 from pykraft.toolkit.migration.findings import Severity, finding_id, shortened
 from pykraft.toolkit.migration.orchestrator.decisions import membership
@@ -91,6 +93,11 @@ GOALS: Final = {ROLLBACK_GOAL: ROLLBACK} | {name: FORWARD[: at + 1] for at, name
 
 Agents store the goal names in ZooKeeper.
 """
+
+PAUSE_ADMIN_CLIENTS: Final = (
+    "Kafka's controller copies ZooKeeper as soon as {node} has restarted in migration mode, and it can lose a config,"
+    " quota, user or ACL that is being changed at that moment: pause admin clients until dual write is reached"
+)
 
 STALLED_S: Final = 75.0
 """How long to wait for the metadata copy to begin before forcing an election.
@@ -207,6 +214,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
         )
     step = next_step(state, phases)
     found += _hazard_warnings(state, step)
+    found += _copy_warnings(state, phases)
     stops_a_node = step.action is Action.CHANGE and step.node is not None and step.node.runs
     if stops_a_node or (step.action is Action.DONE and BEGIN_DUAL_WRITE in phases):
         found += unchecked_warnings(state, step.node)
@@ -214,6 +222,15 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     if stops_a_node and step.node is not None and step.phase == LAST_REVERSIBLE and not has_kraft_broker:
         found += idle_warnings(state, step.node)
     return [*found, *membership.rollback_warnings(state)] if phases is ROLLBACK else found
+
+
+def _copy_warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
+    """Return a warning while only one restart is left before a controller of Kafka's copies ZooKeeper."""
+    left = [node for phase, node in changes_left(state, phases) if phase is BEGIN_DUAL_WRITE]
+    zookeeper = state.zookeeper
+    if len(left) != 1 or not state.is_before_copy or zookeeper is None or zookeeper.migration is None:
+        return []
+    return [] if zookeeper.is_written_by_pykraft else [PAUSE_ADMIN_CLIENTS.format(node=left[0])]
 
 
 def _hazard_warnings(state: ClusterState, step: Step) -> list[str]:
@@ -260,7 +277,7 @@ def _next_with_any_file(state: ClusterState, phases: Sequence[Phase]) -> Step:
     """Return the next step, without checking the file that its node would get."""
     if (unfinished := _unfinished_change(state, phases)) is not None:
         return _with_advice(state, _resume(state, phases, *unfinished))
-    step = _for_other_nodes(state, phases) or _next_in_order(state, phases)
+    step = _for_other_nodes(state, phases) or _quorum_restart(state) or _next_in_order(state, phases)
     if step.action is Action.WAIT:
         return _during_restart(state, _with_advice(state, step))
     is_between_restarts = step.action in (Action.CHANGE, Action.DONE) and not step.is_urgent
@@ -292,6 +309,33 @@ def _for_other_nodes(state: ClusterState, phases: Sequence[Phase]) -> Step | Non
     return None
 
 
+def _quorum_restart(state: ClusterState) -> Step | None:
+    """Return the start of a controller that an interrupted rollback has stopped, so that the log can be read again."""
+    if not state.may_restart_quorum or state.accepts(Code.LOG_UNREADABLE):
+        return None
+    for node in state.controllers:
+        if node.mode is Mode.ZOOKEEPER and not node.runs:
+            return Step(Action.CHANGE, CONTROLLERS_TO_MIGRATION.name, node, Mode.MIGRATION, is_urgent=True)
+    return None
+
+
+def _further_restart(state: ClusterState, phases: Sequence[Phase]) -> Step | None:
+    """Return the step for a broker that has lost SCRAM users at its start in KRaft mode, if there is one.
+
+    The restart has to wait until the deletions are repaired because of which the broker would lose them again.
+    """
+    for node in state.nodes:
+        id_ = finding_id(f"{Code.REPLAYED_LOG}:broker-users", str(node.node_id))
+        if (users := state.wrong_users.get(node.node_id)) and not state.accepts(id_):
+            reason = Wait.WRONG_USERS(node=node, users=one_line(some(users)), id_=id_)
+            deletions = (each for each in state.hazards if each.id.startswith(f"{Code.REPLAYED_LOG}:deleted-user:"))
+            if causes := [Wait.FINDING(finding=each) for each in deletions if each.severity is not Severity.ACCEPTED]:
+                return Step(Action.WAIT, BROKERS_TO_KRAFT.name, reasons=(reason, *causes))
+            step = _change(state, phases, BROKERS_TO_KRAFT, node)
+            return msgspec.structs.replace(step, node=node, mode=Mode.KRAFT, no_effect=reason)
+    return None
+
+
 def _with_advice(state: ClusterState, step: Step) -> Step:
     return msgspec.structs.replace(step, advice=advice(state), backlog=len(state.under_replicated))
 
@@ -299,7 +343,9 @@ def _with_advice(state: ClusterState, step: Step) -> Step:
 def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
     ahead = next(changes_ahead(state.nodes, phases, state.leaders, state.unchecked_brokers), None)
     for phase in phases:
-        if phase is BROKERS_TO_ZOOKEEPER and state.is_claimed:
+        if phase is BROKERS_TO_KRAFT and (step := _further_restart(state, phases)) is not None:
+            return step
+        if phase is BROKERS_TO_ZOOKEEPER and (state.is_claimed or state.has_later_epoch):
             if reasons := missing_problems(state):
                 return Step(Action.WAIT, phase.name, reasons=reasons)
             if state.status is None and not state.is_rejected:
@@ -355,6 +401,9 @@ def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Ph
     for node in state.nodes:
         if not node.is_due and not (node.is_starting and without_effect(state, node)):
             continue
+        is_restarted_to_compare = state.may_restart_quorum and node.kind is Kind.CONTROLLER
+        if is_restarted_to_compare and node.mode is Mode.MIGRATION and state.accepts(Code.LOG_UNREADABLE):
+            continue  # The operator has given up a controller that does not start again.
         is_in_zookeeper = state.zookeeper is not None and node.node_id in state.zookeeper.brokers
         can_wait = phases is ROLLBACK and state.has_no_controller and node.mode is not Mode.KRAFT
         if can_wait and (is_in_zookeeper or state.file_problems(node, node.mode)):

@@ -136,6 +136,13 @@ class Wait(Enum):
     NOT_STOPPED = _Row(
         "{node} still runs: its `stop` command has not stopped it", "correct that command, and run again"
     )
+    WRONG_USERS = _Row(
+        "{node} has started in KRaft mode with other SCRAM credentials than the metadata log has for {users}, so it"
+        " needs another restart",
+        "first repair each finding about a deleted credential. If a restart does not help, the broker has a snapshot"
+        " without these users: set their passwords again with `kafka-configs --bootstrap-server`",
+        code=Code.REPLAYED_LOG,
+    )
     TRIED_ENOUGH = _Row("{reason}", "The next run repeats the change")
     NOT_RESTARTED = _Row(
         "{node} has not restarted: its registration in ZooKeeper is the one from before",
