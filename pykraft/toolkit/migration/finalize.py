@@ -18,6 +18,7 @@ from pykraft.core.controller.activation import FINALIZE_FORCE
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import ZkMigrationState
+from pykraft.core.log.errors import LogError
 from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.core.log.quorum_state import read_quorum_state
 from pykraft.core.migration import claim_record, refused_logs
@@ -27,7 +28,7 @@ from pykraft.errors import PykraftError
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.server.node import run_node
 from pykraft.server.settings import NodeSettings
-from pykraft.toolkit.log.errors import LogError, NotALogError
+from pykraft.toolkit.log.errors import NotALogError
 from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.migration.codes import Code
 from pykraft.toolkit.migration.comparison.live_comparison import NoAuthTolerantClient

@@ -85,7 +85,7 @@ def test_in_like_kafka_mode_a_topic_recreated_over_a_stray_replica_gets_inconsis
         assert "recreated-topic" in told(m.controller)
 
 
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1, "moved": 1, "early": 1})
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1, "moved": 1, "early": 1})
 @pytest.mark.parametrize("ends_by", ["kill", "stop"])
 def test_stray_replicas_and_recreated_topics_are_reported_after_a_broker_kill_or_a_failover(kafka_migration, ends_by):
     m, c = kafka_migration, kafka_migration.controller
