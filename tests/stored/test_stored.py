@@ -28,7 +28,8 @@ from pykraft.testing import controller, kafka_migration, quorum
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.testing.migration.handle import stages_of
 from pykraft.toolkit.log.errors import NotALogError
-from pykraft.toolkit.log.recovery.survey_file import read_survey, unpack
+from pykraft.toolkit.log.recovery.arguments import parts_of
+from pykraft.toolkit.log.recovery.survey_file import read_survey
 from pykraft.toolkit.migration.behaviour.baseline import read_baseline
 from pykraft.toolkit.migration.orchestrator.coordination import znodes
 from pykraft.toolkit.migration.orchestrator.plans.node_files import NodeFile
@@ -339,13 +340,13 @@ def test_the_pseudonyms_file_keeps_its_format(stored):
 @samples("survey-with-config")
 @pytest.mark.parametrize("trust", ["own", "same-id", "unconfirmed"])
 def test_a_stored_disk_survey_loads_with_its_broker_settings_and_their_origin(stored, trust):
-    (disk,) = read_survey(unpack(stored / f"{trust}.survey")).disks
+    (disk,) = read_survey(*parts_of(stored / f"{trust}.survey")).disks
     assert (disk.config_file, disk.settings.get("log.retention.ms")) == (trust, "5000")
 
 
 @samples("survey")
 def test_a_stored_disk_survey_without_a_properties_file_has_no_broker_settings(stored):
-    (disk,) = read_survey(unpack(stored / "broker.survey")).disks
+    (disk,) = read_survey(*parts_of(stored / "broker.survey")).disks
     assert (disk.config_file, disk.settings.get("log.retention.ms")) == (None, None)
 
 
@@ -364,13 +365,13 @@ def test_a_controller_starts_on_a_stored_log_whose_voter_has_two_listeners(store
 
 @samples("survey-with-renamed-segment")
 def test_a_stored_disk_survey_still_reports_a_renamed_segment(stored):
-    (disk,) = read_survey(unpack(stored / "renamed.survey")).disks
+    (disk,) = read_survey(*parts_of(stored / "renamed.survey")).disks
     assert {replica.name: replica.renamed_before for replica in disk.replicas} == {"orders-0": 1, "orders-1": 0}
 
 
 @samples("survey-with-damage")
 def test_a_stored_disk_survey_still_reports_missing_and_damaged_segments(stored):
-    (disk,) = read_survey(unpack(stored / "damaged.survey")).disks
+    (disk,) = read_survey(*parts_of(stored / "damaged.survey")).disks
     damaged, cleaned = disk.replicas
     assert (damaged.removed_segments, damaged.lacks_epoch_file, damaged.cleaning_before) == ((3,), True, 0)
     assert [(each.is_torn, each.is_cut) for each in damaged.segments] == [(False, False), (True, True)]
@@ -411,7 +412,7 @@ def test_a_stored_refused_logs_znode_rejects_the_metadata_log_that_it_lists_and_
 
 @samples("survey-with-short-segment")
 def test_a_stored_disk_survey_reports_a_segment_shorter_than_its_index_as_truncated(stored):
-    (disk,) = read_survey(unpack(stored / "short.survey")).disks
+    (disk,) = read_survey(*parts_of(stored / "short.survey")).disks
     assert [(each.is_torn, each.is_cut) for each in disk.replicas[0].segments] == [(False, True)]
 
 

@@ -6,7 +6,6 @@ import argparse
 import json
 import os
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
@@ -14,9 +13,11 @@ from pykraft.cli.log.common import log_argument, opened, skip_unknown_option, un
 from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.common.progress import Bar
 from pykraft.common.terminal import one_line
+from pykraft.core.controller.secrets import HIDDEN
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.toolkit.log.files.reader import time_text
 from pykraft.toolkit.log.records.image_json import image_to_json
+from pykraft.toolkit.log.records.secrets import secret_values
 from pykraft.toolkit.log.timeline.bisection import Images, bisect, candidates, good_point
 from pykraft.toolkit.log.timeline.lookup import offset_at
 
@@ -39,7 +40,7 @@ def add_bisect(parser: argparse.ArgumentParser) -> None:
         "--from", dest="first", metavar="OFFSET|TIME", help="start at this offset or time (default: the log's start)"
     )
     until_option(parser)
-    parser.add_argument("-v", "--verbose", action="store_true", help="show the output of COMMAND")
+    parser.add_argument("-v", "--verbose", action="store_true", help="show the output of COMMAND, without secrets")
     skip_unknown_option(parser)
     json_option(parser, 'print {"offset", "records", "timestamp_ms", "topic"}')
     parser.add_argument("command", nargs="+", metavar="COMMAND", help="the command to run, with its arguments")
@@ -54,8 +55,11 @@ def run_bisect(options: argparse.Namespace) -> int:
         path = Path(directory) / "image.json"
 
         def fails(image: MetadataImage) -> bool:
-            path.write_text(json.dumps(image_to_json(image)))
-            failed = _fails([word.replace("{}", str(path)) for word in options.command], path, show=options.verbose)
+            path.write_text(json.dumps(content := image_to_json(image)))
+            done = _run([word.replace("{}", str(path)) for word in options.command], path, show=options.verbose)
+            if done.stdout:
+                say(_without(secret_values(content), done.stdout.decode(errors="replace").removesuffix("\n")))
+            failed = done.returncode != 0
             say(f"offset {image.offset}: {'fails' if failed else 'succeeds'}")
             return failed
 
@@ -83,12 +87,21 @@ def run_bisect(options: argparse.Namespace) -> int:
     return DONE
 
 
-def _fails(words: list[str], image: Path, *, show: bool) -> bool:
+def _run(words: list[str], image: Path, *, show: bool) -> subprocess.CompletedProcess[bytes]:
     with image.open("rb") as stdin:
-        output = sys.stderr if show else subprocess.DEVNULL
+        output = subprocess.PIPE if show else subprocess.DEVNULL
         environment = {**os.environ, IMAGE_VARIABLE: str(image)}
         try:
-            done = subprocess.run(words, stdin=stdin, stdout=output, stderr=output, env=environment, check=False)
+            return subprocess.run(
+                words, stdin=stdin, stdout=output, stderr=subprocess.STDOUT, env=environment, check=False
+            )
         except OSError as error:
             raise UsageError(f"{words[0]} cannot be run: {error}") from None
-    return done.returncode != 0
+
+
+def _without(secrets: set[str], text: str) -> str:
+    """Hide the secrets in a command's output, as they are and as JSON writes them."""
+    escaped = {json.dumps(each, ensure_ascii=is_ascii)[1:-1] for each in secrets for is_ascii in (False, True)}
+    for secret in sorted(secrets | escaped, key=len, reverse=True):
+        text = text.replace(secret, HIDDEN)
+    return text

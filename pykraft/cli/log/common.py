@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import argparse
+import json
 import re
 import shutil
 import sys
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
+
+import msgspec
 
 from pykraft.cli.log.points import points_in
 from pykraft.cli.shared.common import UsageError, command_config_option
@@ -108,6 +111,11 @@ def opened(options: argparse.Namespace, path: Path | None = None, *, has_history
     if path is None:
         [path] = paths(options, options.log and [options.log], has_history=has_history)
     return StoredLog.at(path, skip_unknown=getattr(options, "skip_unknown", False))
+
+
+def print_json(value: object) -> None:
+    """Print a value as one line of JSON. Unlike msgspec, json can write a path that is not UTF-8."""
+    print(json.dumps(msgspec.to_builtins(value), separators=(",", ":")))
 
 
 def until_option(parser: argparse.ArgumentParser) -> None:

@@ -6,9 +6,7 @@ import argparse
 from collections.abc import Sequence
 from typing import Final
 
-import msgspec
-
-from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quorum_options
+from pykraft.cli.log.common import is_live, log_argument, log_path, paths, print_json, quorum_options
 from pykraft.cli.shared.colour import Painter
 from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, json_option, table
 from pykraft.cli.shared.wrapping import line_width
@@ -50,7 +48,7 @@ def run_compare(options: argparse.Namespace) -> int:
         copies = compare([StoredLog.at(path) for path in log_paths], names, bar)
     if options.json:
         for copy in copies:
-            print(msgspec.json.encode(copy).decode())
+            print_json(copy)
     else:
         print_copies(copies)
     require_compared(copies)

@@ -8,17 +8,15 @@ from pathlib import Path
 
 import msgspec
 
-from pykraft.cli.log.common import log_path, opened, skip_unknown_option
+from pykraft.cli.log.common import log_path, opened, print_json, skip_unknown_option
 from pykraft.cli.log.compare import print_copies
+from pykraft.cli.log.node_inputs import with_the_users_paths
 from pykraft.cli.shared.colour import Painter
 from pykraft.cli.shared.common import DONE, UsageError, host_port, json_option
 from pykraft.common.progress import Bar
 from pykraft.common.written_files import naming
-from pykraft.errors import PykraftError
 from pykraft.protocol.uuids import uuid_from_text
-from pykraft.toolkit.log.origins import shown_text
 from pykraft.toolkit.log.recovery import instructions
-from pykraft.toolkit.log.recovery.errors import RecoveryError
 from pykraft.toolkit.log.recovery.inputs import Inputs
 from pykraft.toolkit.log.recovery.new_log import ConflictError, Identity, Recovery, recover
 from pykraft.transport import NODE_ID_MAX
@@ -33,7 +31,7 @@ def add_recover(parser: argparse.ArgumentParser) -> None:
         " says what may be lost, and has the commands for each host. These save the messages that a new leader lacks."
     )
     option = parser.add_argument
-    option("logs", type=log_path, nargs="+", metavar="LOG", help="the nodes' surveys, data directories or archives")
+    option("logs", type=log_path, nargs="+", metavar="LOG", help="a node's survey, data directory, log or archive")
     option("--to", type=Path, required=True, metavar="DIR", help="the data directory to write: new, or empty")
     option(
         "--lost-broker",
@@ -81,14 +79,15 @@ def run_recover(options: argparse.Namespace) -> int:
             uuid_from_text(options.cluster_id)
         except ValueError as error:
             raise UsageError(f"--cluster-id: {error}; copy it from a broker's meta.properties") from None
-    recovery = _recovered(options)
+    with with_the_users_paths(options):
+        recovery = _recovered(options)
     losses, steps = [*instructions.losses(recovery)], [*instructions.steps(recovery)]
     if options.json:
         fields = msgspec.to_builtins(recovery)
         disks = fields.pop("disks")
         del fields["cautions"]  # They are in the losses and the steps.
         texts = ["\n".join([step.text, *step.commands]) for step in steps]
-        print(msgspec.json.encode(fields | disks | {"losses": losses, "steps": texts}).decode())
+        print_json(fields | disks | {"losses": losses, "steps": texts})
         return DONE
     paint = Painter()
     paint.line((instructions.outcome(recovery), "good"))
@@ -128,5 +127,3 @@ def _recovered(options: argparse.Namespace) -> Recovery:
         if not options.json:
             print_copies(conflict.copies)
         raise
-    except (PykraftError, OSError) as error:
-        raise RecoveryError(shown_text(str(error))) from error

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-import msgspec
-
+from pykraft.cli.log.common import print_json
+from pykraft.cli.log.node_inputs import with_the_users_paths
 from pykraft.cli.shared.colour import Painter
 from pykraft.cli.shared.common import DONE, json_option, say
 from pykraft.common.progress import Bar
@@ -38,7 +38,7 @@ def add_survey(parser: argparse.ArgumentParser) -> None:
 
 def run_survey(options: argparse.Namespace) -> int:
     """Write a file with a node's replica offsets and metadata log, and print a summary of it."""
-    with Bar("read") as bar, naming(options.to, also_reads=True):
+    with with_the_users_paths(options), Bar("read") as bar, naming(options.to, also_reads=True):
         survey = write_survey(options.directories, options.to, options.config, bar)
     node_id = survey.disks[0].node_id
     directories = [disk.path for disk in survey.disks]
@@ -47,7 +47,7 @@ def run_survey(options: argparse.Namespace) -> int:
         say("warning: no directory has a metadata log: if the node has a metadata.log.dir, survey it again with that")
     if options.json:
         fields = {"file": str(options.to), "node_id": node_id, "directories": directories, "replicas": replicas}
-        print(msgspec.json.encode(fields | {"has_metadata_log": bool(survey.files)}).decode())
+        print_json(fields | {"has_metadata_log": bool(survey.files)})
         return DONE
     paint = Painter()
     content = f"node {node_id}, {counted(replicas, 'replica')} in {', '.join(directories)}"

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import argparse
 
-from pykraft.cli.log.common import log_argument, opened
+from pykraft.cli.log.common import log_argument, opened, print_json
 from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, json_option, say
 from pykraft.common.progress import Bar
 from pykraft.common.wording import counted
 from pykraft.toolkit.log.checks.verify import Verifier
 from pykraft.toolkit.log.files.text.source import require_binary
-from pykraft.toolkit.log.records.json_text import json_text
 from pykraft.toolkit.log.timeline.completeness import note_early_records
 
 
@@ -35,7 +34,10 @@ def run_verify(options: argparse.Namespace) -> int:
         verifier = Verifier(log, bar)
         for finding in verifier.findings():
             count += 1
-            print(json_text(finding.to_json()) if options.json else finding.line)
+            if options.json:
+                print_json(finding.to_json())
+            else:
+                print(finding.line)
     if not count and not verifier.batches:
         raise UsageError(f"{options.log or log.root} has no records to verify")
     note_early_records(log, "the search for contradictions", use="got all other checks")

@@ -9,6 +9,7 @@ from pykraft.core.log.checkpoint import CheckpointWriter
 from pykraft.core.log.epochs import OffsetAndEpoch
 from pykraft.core.log.segment import segment_name
 from pykraft.toolkit.log.errors import DamagedLogError
+from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.log.timeline.follow import follow
 from pykraft.toolkit.log.timeline.history import Selection
 from pykraft.toolkit.log.timeline.points import Window
@@ -125,3 +126,23 @@ def test_following_a_log_raises_at_a_corrupt_batch(log, segment):
 
     with pytest.raises(DamagedLogError):
         followed(log, damage)
+
+
+def test_following_goes_on_while_the_node_deletes_one_listed_segment_after_another(log, monkeypatch):
+    for value in 1, 2, 3:
+        log.roll()
+        log.add(setting(value))
+    log.snapshot()
+    doomed, reopened = sorted(log.path.glob("*.log"))[:-1], StoredLog.reopened
+
+    def list_and_delete(self):
+        listed = reopened(self)
+        if doomed:
+            doomed.pop(0).unlink()
+        return listed
+
+    def go_on():
+        log.add(setting(4))
+        monkeypatch.setattr(StoredLog, "reopened", list_and_delete)
+
+    assert followed(log, go_on) == [(log.offset, "4")]

@@ -114,15 +114,16 @@ def tar(path, *members):
     return path
 
 
-@pytest.mark.parametrize("form", ["directory", "tar", "gztar", "bztar", "xztar", "zip"])
+@pytest.mark.parametrize("form", ["directory", "tar", "gztar", "bztar", "xztar", "zstdtar", "zip"])
 def test_a_log_is_found_in_a_parent_directory_or_an_archive(log, tmp_path, run, form):
     path = tmp_path / "ticket"
     if form != "directory":
         path = shutil.move(shutil.make_archive(str(path), form, path), tmp_path / "attachment.log")
     out, err = run("image", path)
-    assert (state(out), err) == ((12, ["a", "c"]), "")
+    assert state(out) == (12, ["a", "c"])
+    assert [line.rpartition(" ")[2] for line in err.splitlines()] == [f"{path}/node-1/{DIRECTORY}"]
     assert "2 files" in run("verify", path)[1]
-    assert run("dump", "--json", path) == run("dump", "--json", log)
+    assert run("dump", "--json", path)[0] == run("dump", "--json", log)[0]
     assert "TOPIC_RECORD" in run("explain", path, 2)[0]
 
 
@@ -142,6 +143,17 @@ def test_a_path_with_several_metadata_logs_is_rejected_with_a_list_of_them(log, 
         assert f"{path}/node-1/{DIRECTORY}, {path}/node-2/{DIRECTORY}" in run("image", path, code=2)[1]
         assert state(run("image", f"{path}/node-2")[0]) == (12, ["a", "c"])
     assert "has no metadata log in node-3" in run("image", f"{path}/node-3", code=2)[1]
+
+
+def test_the_search_follows_links_ends_in_a_circle_and_refuses_a_link_that_leads_nowhere(log, tmp_path, run):
+    (folder := tmp_path / "incident").mkdir()
+    (folder / "c1").symlink_to(log.parent)
+    (folder / "circle").symlink_to(folder)
+    assert f"{folder}/c1/{DIRECTORY}" in run("verify", folder)[1]
+    (folder / "c2").symlink_to(shutil.copytree(log.parent, tmp_path / "disk"))
+    assert "holds 2 metadata logs" in run("verify", folder, code=2)[1]
+    shutil.rmtree(tmp_path / "disk")
+    assert "c2 cannot be read" in run("verify", folder, code=2)[1]
 
 
 def test_archives_are_unpacked_only_into_a_private_directory(log, tmp_path):
@@ -195,12 +207,12 @@ def test_a_truncated_archive_is_refused_instead_of_being_read_partially(log, tmp
 
 
 @pytest.mark.parametrize("command", ["image", "dump", "verify"])
-def test_macos_metadata_and_zstandard_files_are_refused_with_an_error_that_names_the_format(
-    log, tmp_path, run, command
-):
+def test_macos_metadata_and_7zip_files_are_refused_with_an_error_that_names_the_format(log, tmp_path, run, command):
     assert "macOS" in run(command, log / f"._{SEGMENT}", code=2)[1]
-    (tmp_path / "a.zst").write_bytes(b"\x28\xb5\x2f\xfd" + bytes(99))
-    assert "Zstandard format; unpack it" in run(command, tmp_path / "a.zst", code=2)[1]
+    (tmp_path / "a.7z").write_bytes(b"7z\xbc\xaf\x27\x1c" + bytes(99))
+    assert "7-Zip format; unpack it" in run(command, tmp_path / "a.7z", code=2)[1]
+    (tmp_path / "a.zst").write_bytes(b"\x28\xb5\x2f\xfd" + b"\xff" * 99)
+    assert "cannot be unpacked" in run(command, tmp_path / "a.zst", code=2)[1]
 
 
 def test_the_search_for_a_log_stops_at_its_directory_limit(log, tmp_path, run, monkeypatch):

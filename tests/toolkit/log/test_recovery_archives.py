@@ -62,14 +62,17 @@ def recover(tmp_path, capsys, caplog):
 @pytest.fixture(params=["gztar", "zip"])
 def same(request, recover, tmp_path):
     def call(*words, inner="", code=0):
-        """Assert that recovering from the directory `b1` and from an archive of it gives equal output, and
+        """Assert that recovering from the directories in `b1` and from an archive of `b1` gives equal output, and
         return it.
         """
-        expected = recover(tmp_path / "b1" / inner, *words)
+        expected = recover(*([tmp_path / "b1" / inner] if inner else sorted((tmp_path / "b1").iterdir())), *words)
         archive = shutil.make_archive("packed", request.param, "b1")
         shutil.rmtree("b1")
         shutil.move(archive, "b1")
-        assert recover(tmp_path / "b1" / inner, *words) == expected
+        found = recover(tmp_path / "b1" / inner, *words)
+        for each in expected[1].get("copies", ()):  # A copy has the name of its argument.
+            each["log"] = each["log"].removesuffix("/one")
+        assert found == expected
         assert expected[0] == code
         return expected[1]
 
@@ -113,7 +116,7 @@ def test_an_archive_of_a_broker_without_a_metadata_log_is_accepted(inner, same, 
 def test_an_archive_of_bare_partition_directories_is_not_mistaken_for_a_metadata_log(same, tmp_path):
     shutil.rmtree(tmp_path / "b1")
     replica(tmp_path / "b1", 8)
-    assert "neither segments nor checkpoints" in same(code=2)["error"]
+    assert "ordinary topic" in same(code=2)["error"]
 
 
 def test_log_compare_does_not_mistake_an_archived_topic_partition_for_the_metadata_log(tmp_path, capsys):
@@ -127,9 +130,11 @@ def test_a_renamed_metadata_log_is_still_found(recover, tmp_path):
     assert len(recover(shutil.make_archive("ticket", "tar", "ticket"), "--lost-broker=1")[1]["copies"]) == 2
 
 
-def test_recover_uses_a_renamed_metadata_log_directory_if_there_is_no_other(tmp_path):
+def test_a_renamed_metadata_log_in_a_data_directory_is_used_only_if_it_is_named(tmp_path):
     (tmp_path / "c" / METADATA_DIRECTORY).rename("c/metadata")
-    assert main(["log", "recover", shutil.make_archive("c", "tar", "c"), "--to", "new", "--node-id=9", *UNCHECKED]) == 0
+    archive = shutil.make_archive("c", "tar", "c")
+    for given, code in ("c", 2), (archive, 2), (f"{archive}/metadata", 0):
+        assert main(["log", "recover", given, "--to", "new", "--node-id=9", *UNCHECKED]) == code
 
 
 def test_recovery_trusts_a_segments_index_after_a_clean_shutdown(same, tmp_path):
@@ -155,11 +160,11 @@ def test_a_directory_without_its_own_zip_entry_is_found(recover, tmp_path):
     assert recover("b1.zip", "--lost-broker=1")[1]["surplus_replicas"] == [str(tmp_path / "b1.zip/b1/two/a-0")]
 
 
-@pytest.mark.parametrize(("link", "code"), [("b1/two/a-0", 2), ("b1/kafka-3", 0)])
-def test_an_archive_is_refused_if_a_replica_directory_is_a_symlink(link, code, recover, tmp_path):
+@pytest.mark.parametrize(("link", "message"), [("b1/two/a-0", "is a link"), ("b1/disk-3", "b1.tar/disk-3")])
+def test_an_archive_is_refused_if_a_link_may_stand_for_a_replica_or_a_disk(link, message, recover, tmp_path):
     (tmp_path / link).symlink_to(replica(tmp_path / "elsewhere", 8))
-    ended, found, _ = recover(shutil.make_archive("b1", "tar", "b1"), "--lost-broker=1")
-    assert (ended, "is a link" in found["error"]) == (code, code == 2)
+    code, found, _ = recover(shutil.make_archive("b1", "tar", "b1"), "--lost-broker=1")
+    assert (code, message in found["error"]) == (2, True)
 
 
 def test_recovery_counts_each_replica_once_if_the_same_archive_is_passed_twice(recover, tmp_path):

@@ -258,7 +258,8 @@ class Story:
             if wanted := re.search(r"all log.dirs of brokers? ([0-9, and]+)", error):
                 self.refusals.append("a broker is neither named nor declared lost")
                 for node in map(int, re.findall("[0-9]+", wanted[1])):
-                    (self.declared if node in self.lost else self.named).add(node)
+                    # Of a broker that is surveyed already, --lost-broker confirms that it has no further disk.
+                    (self.declared if node in self.lost or node in self.named else self.named).add(node)
                 for checkpoint in re.findall(r"(\S+) lists partitions that are not there", error):
                     (self.path / checkpoint).write_text("")
             elif unreadable := re.search(r"a replica cannot be read: (\S+):", error):

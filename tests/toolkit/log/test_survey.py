@@ -5,6 +5,7 @@ import fcntl
 import gzip
 import json
 import os
+import shlex
 import shutil
 import stat
 import subprocess
@@ -22,7 +23,6 @@ from pykraft.core.log.meta_properties import MetaProperties, write_meta_properti
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.toolkit.log.recovery.segment_reader import read_segment
-from pykraft.toolkit.log.recovery.survey_file import begins_as_survey
 from tests.support.command import PYKRAFT
 from tests.toolkit.log.disks import write_replica, write_segment
 from tests.toolkit.log.logs import Log, topic, topic_id
@@ -43,6 +43,11 @@ def brokers(tmp_path, monkeypatch):
 def recover(*inputs):
     shutil.rmtree("new", ignore_errors=True)
     return log_command("recover", *inputs, "--to=new", "--node-id=9", "--json")
+
+
+def advised(error):
+    """Return the arguments of the `pykraft log` command with which an error ends."""
+    return shlex.split(error.rpartition(": pykraft log ")[2])
 
 
 def members(path):
@@ -81,7 +86,7 @@ def test_recovery_from_surveys_equals_recovery_from_the_surveyed_directories(inp
 
 @pytest.mark.parametrize("kind", [None, "gztar", "zip"])
 @pytest.mark.parametrize("beside", ["a survey", "a data directory", "a metadata log"])
-def test_recover_finds_survey_files_inside_a_directory_or_an_archive(kind, beside, brokers):
+def test_recover_refuses_a_folder_or_archive_of_surveys_and_prints_a_command_that_reads_all(kind, beside, brokers):
     Path("all/hosts").mkdir(parents=True)
     output_of("survey", "b2", "--to=all/hosts/two")
     if beside == "a data directory":
@@ -90,9 +95,9 @@ def test_recover_finds_survey_files_inside_a_directory_or_an_archive(kind, besid
         if beside == "a metadata log":
             shutil.move(Path("b1", METADATA_DIRECTORY), "all")
         output_of("survey", "b1", "--to=all/one")
-    code, printed, error = recover(shutil.make_archive("all", kind, "all") if kind else "all")
-    assert code == 0, error
-    found = json.loads(printed)
+    code, _, error = recover(shutil.make_archive("all", kind, "all") if kind else "all")
+    assert (code, Path("new").exists()) == (2, False)
+    found = json.loads(output_of(*advised(error)))
     assert (found["checked_replicas"], found["repaired_partitions"][0]["leader"]) == (2, 2)
 
 
@@ -197,57 +202,70 @@ def disks(brokers):
     Path("b1").rename("disks/first")
 
 
-SEARCHES = ["survey disks --to=one", "recover disks b2 --to=one --node-id=9"]
+COMMANDS = ["survey {} --to=one", "recover {} b2 --to=one --node-id=9"]
 
 
-@pytest.mark.parametrize("command", SEARCHES)
+@pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize("unreadable", ["disks/second", "disks/first/a-0.0123456789abcdef-delete"])
-def test_a_directory_that_cannot_be_read_is_not_left_out(command, unreadable, disks, monkeypatch):
+@pytest.mark.parametrize("given", ["disks", "disks/first disks/second"])
+def test_a_directory_that_cannot_be_read_is_not_left_out(command, unreadable, given, disks, monkeypatch):
     Path(unreadable).mkdir(exist_ok=True)
     lock(Path(unreadable), monkeypatch)
-    code, _, error = log_command(*command.split())
+    code, _, error = log_command(*command.format(given).split())
+    if "Name its entries" in error:
+        code, _, error = log_command(*advised(error))
     assert (code, unreadable in error, "Permission denied" in error, Path("one").exists()) == (2, True, True, False)
 
 
-@pytest.mark.parametrize("command", SEARCHES)
-@pytest.mark.parametrize("moved_to", ["mounted", "mounted/kafka/data"])
-def test_a_data_directory_behind_a_symbolic_link_is_not_left_out(command, moved_to, disks):
+@pytest.mark.parametrize("moved_to", ["mounted", "mounted/kafka/my data"])
+def test_the_command_for_a_folder_of_disks_names_those_behind_links_and_each_only_once(moved_to, disks, monkeypatch):
     Path(moved_to).parent.mkdir(parents=True, exist_ok=True)
     Path("disks/second").rename(moved_to)
     Path("disks/second").symlink_to("../mounted")
-    code, _, error = log_command(*command.split())
-    assert (code, "disks/second is a symbolic link" in error, Path("one").exists()) == (2, True, False)
-
-
-def test_a_symbolic_link_that_hides_no_data_directory_is_ignored(disks):
-    Path("logs").mkdir()
-    Path("disks/logs").symlink_to("../logs")
-    Path("disks/current").symlink_to("first")
-    assert json.loads(output_of("survey", "disks", "--to=one", "--json"))["replicas"] == 2
-
-
-def test_a_survey_that_cannot_be_read_is_not_left_out_of_a_recovery(disks, monkeypatch):
-    def deny_second(path):
-        if path.name == "second":
-            raise PermissionError(errno.EACCES, "Permission denied", str(path))
-        return begins_as_survey(path)
-
-    Path("surveys").mkdir()
-    for directory in "disks/first", "disks/second", "b2":
-        output_of("survey", directory, "--to", Path("surveys", Path(directory).name))
-    monkeypatch.setattr("pykraft.toolkit.log.recovery.survey_file.begins_as_survey", deny_second)
-    code, _, error = recover("surveys")
-    assert (code, "surveys/second" in error, Path("new").exists()) == (2, True, False)
-
-
-def test_the_lost_and_found_directory_of_a_file_system_need_not_be_readable(disks, monkeypatch):
+    Path("disks/latest").symlink_to("first")
     Path("disks/lost+found").mkdir()
     lock(Path("disks/lost+found"), monkeypatch)
-    assert json.loads(output_of("survey", "disks", "--to=one", "--json"))["replicas"] == 2
+    code, _, error = log_command("survey", "disks/", "--to=one", "--json")
+    assert (code, Path("one").exists()) == (2, False)
+    assert json.loads(output_of(*advised(error)))["replicas"] == 2
 
 
-@pytest.mark.parametrize("command", SEARCHES)
-def test_a_search_for_data_directories_that_reaches_its_limit_is_an_error(command, disks, monkeypatch):
-    monkeypatch.setattr("pykraft.toolkit.log.recovery.data_directories.SEARCHED_DIRECTORIES_MAX", 2)
-    code, _, error = log_command(*command.split())
-    assert (code, "more than 2 directories" in error, Path("one").exists()) == (2, True, False)
+def test_an_archive_of_one_nodes_disks_is_surveyed_and_one_of_two_nodes_is_refused(disks):
+    Path("disks/server.properties").write_text("node.id=1\n")
+    found = json.loads(output_of("survey", shutil.make_archive("node", "zstdtar", "disks"), "--to=one", "--json"))
+    assert (found["replicas"], found["has_metadata_log"]) == (2, True)
+    assert "is a survey" in log_command("survey", "one", "--to=again")[2]
+    shutil.move("b2", "disks")
+    code, _, error = recover(shutil.make_archive("nodes", "tar", "disks"))
+    assert code == 2
+    assert json.loads(output_of(*advised(error)))["checked_replicas"] == 3
+
+
+@pytest.mark.parametrize("kind", [None, "tar"])
+@pytest.mark.parametrize("beside", ["one", "b1", "b1/__cluster_metadata-0/00000000000000000000.log"])
+@pytest.mark.parametrize("second", ["empty", "compressed", "dangling link"])
+def test_a_survey_that_a_search_would_not_recognise_is_not_left_out(kind, beside, second, brokers):
+    output_of("survey", "b1", "--to=one")
+    output_of("survey", "b2", "--to=two")
+    Path("all").mkdir()
+    Path(beside).copy_into("all")
+    if second == "dangling link":
+        Path("all/2.survey").symlink_to("gone")
+    else:
+        Path("all/2.survey").write_bytes(gzip.compress(Path("two").read_bytes()) if second == "compressed" else b"")
+    code, _, error = recover(shutil.make_archive("all", kind, "all") if kind else "all", "--lost-broker=2")
+    assert (code, "2.survey" in error, Path("new").exists()) == (2, True, False)
+    if second == "empty":
+        assert log_command(*advised(error))[0] == 2
+    elif second == "compressed" and not beside.endswith(".log"):
+        assert json.loads(output_of(*advised(error)))["repaired_partitions"][0]["leader"] == 2
+
+
+@pytest.mark.parametrize("command", ["recover {} b2 --to=new --node-id=9", "compare {0} {0}", "survey {} --to=one"])
+def test_json_output_can_name_a_directory_that_is_not_utf8(command, brokers):
+    name = os.fsdecode(b"caf\xe9")
+    try:
+        Path("b1").rename(name)
+    except OSError:
+        pytest.skip("this file system takes only names in UTF-8")
+    assert "caf" in json.dumps(json.loads(output_of(*command.format(name).split(), "--json").splitlines()[0]))

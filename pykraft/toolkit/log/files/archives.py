@@ -7,6 +7,7 @@ mode of an archive is used. The directory is removed when the process ends.
 from __future__ import annotations
 
 import atexit
+import io
 import lzma
 import shutil
 import stat
@@ -15,6 +16,8 @@ import tempfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
+from compression.zstd import ZstdError
+from enum import Enum, auto
 from functools import cache
 from importlib import import_module
 from pathlib import Path, PurePosixPath
@@ -32,24 +35,29 @@ MEMBERS_MAX: Final = 100_000
 MEMBER_HEADER_BYTES_MAX: Final = MIB
 HEAD_BYTES: Final = 512
 
-_COMPRESSIONS: Final = {b"\x1f\x8b": "gzip", b"BZh": "bz2", b"\xfd7zXZ\0": "lzma"}
+_COMPRESSIONS: Final = {b"\x1f\x8b": "gzip", b"BZh": "bz2", b"\xfd7zXZ\0": "lzma", b"\x28\xb5\x2f\xfd": "zstd"}
+_SUFFIXES: Final = ".gz", ".bz2", ".xz", ".zst"
+_DAMAGE: Final = tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, ZstdError, EOFError
 _ZIP: Final = b"PK\x03\x04", b"PK\x05\x06"
-_OTHERS: Final = {
-    b"\x28\xb5\x2f\xfd": "Zstandard",
-    b"7z\xbc\xaf\x27\x1c": "7-Zip",
-    b"Rar!": "RAR",
-    b"\x04\x22M\x18": "LZ4",
-}
+_OTHERS: Final = {b"7z\xbc\xaf\x27\x1c": "7-Zip", b"Rar!": "RAR", b"\x04\x22M\x18": "LZ4"}
+
+
+class Need(Enum):
+    """How much of a file a copy needs. For `NAME`, an empty file stands in."""
+
+    NOTHING = auto()
+    NAME = auto()
+    CONTENT = auto()
 
 
 class Wanted(NamedTuple):
     """Decides which members are unpacked: a `file` by its name and first bytes, and a `directory` by its name.
 
-    A wanted directory is created even if it has no wanted file.
+    A wanted directory is created even if it has no wanted file. A link has no first bytes.
     """
 
-    file: Callable[[PurePosixPath, bytes], bool]
-    directory: Callable[[PurePosixPath], bool] = lambda _: False
+    file: Callable[[str, bytes], Need]
+    directory: Callable[[str], object] = lambda _: False
 
 
 class _Member(NamedTuple):
@@ -83,14 +91,14 @@ def unpacked(archive: Path, wanted: Wanted) -> Path:
 
 @cache  # A command may open one archive several times.
 def _unpacked(archive: Path, wanted: Wanted, _identity: tuple[int, ...]) -> Path:
-    damage = tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError, RuntimeError
     with archive.open("rb") as file:
         directory = private_directory()
         try:
             found = _Unpacker(archive, directory / archive.name, wanted).unpack(file)
         except BaseException as error:
             shutil.rmtree(directory, ignore_errors=True)
-            if isinstance(error, (*damage, OSError, OverflowError)) and not isinstance(error, NotALogError):
+            is_damage = isinstance(error, (*_DAMAGE, ValueError, RuntimeError, OSError, OverflowError))
+            if is_damage and not isinstance(error, NotALogError):
                 raise _refusal(archive, str(error)) from error
             raise
     set_origin(found, archive)
@@ -147,10 +155,10 @@ class _Unpacker:
         if _is_tar(head):
             return self._members(self._tar(file))
         module = next(name for magic, name in _COMPRESSIONS.items() if head.startswith(magic))
-        with import_module(module).open(file) as stream:
+        with import_module(f"compression.{module}").open(file) as stream:
             if _is_tar(_peek(stream)):
                 return self._members(self._tar(stream))
-            target = self._target.with_suffix("") if self._target.suffix in (".gz", ".bz2", ".xz") else self._target
+            target = self._target.with_suffix("") if self._target.suffix in _SUFFIXES else self._target
             self._write(target, b"", stream)
             return target
 
@@ -182,7 +190,7 @@ class _Unpacker:
     def _members(self, members: Iterator[_Member]) -> Path:
         """Write the wanted members."""
         self._target.mkdir()
-        links = []
+        names: list[tuple[PurePosixPath, bool]] = []
         for count, (text, content, size_bytes) in enumerate(members, 1):
             if count > MEMBERS_MAX:
                 raise _refusal(self._archive, f"it has more than {MEMBERS_MAX:,} members")
@@ -190,23 +198,31 @@ class _Unpacker:
             head = b"" if content is None else content.read(HEAD_BYTES)
             is_directory = text.endswith("/")
             directory = name if is_directory else name.parent
-            if self._wanted.directory(directory) and ".." not in directory.parts:
+            if self._wanted.directory(directory.name) and ".." not in directory.parts:
                 (self._target / directory).mkdir(parents=True, exist_ok=True)
-            if content is None and not is_directory and self._wanted.directory(name) and ".." not in name.parts:
-                links.append(name)
-            if is_directory or not self._wanted.file(name, head):
+            if is_directory or (need := self._wanted.file(name.name, head)) is Need.NOTHING:
                 continue
             if ".." in name.parts:
                 raise _refusal(self._archive, f"{text!r} leads out of the archive")
-            if content is None:
+            if need is Need.NAME:
+                names.append((name, content is None))
+            elif content is None:
                 raise _refusal(self._archive, f"{text!r} is a link or a device, not a file")
-            if exists(self._target / name):
+            elif exists(self._target / name):
                 raise _refusal(self._archive, f"it has {text!r} twice")
-            _check_size(self._archive, self._written_bytes + size_bytes)
-            self._write(self._target / name, head, content)
-        for name in links:  # A link in a directory without wanted files is ignored: its name matches only by chance.
-            if any(is_file(each) for each in (self._target / name.parent).glob("*")):
+            else:
+                _check_size(self._archive, self._written_bytes + size_bytes)
+                self._write(self._target / name, head, content)
+        for name, is_link in names:  # In a directory without wanted files, a link's name matches only by chance.
+            if (
+                is_link
+                and self._wanted.directory(name.name)
+                and any(map(is_file, (self._target / name.parent).glob("*")))
+            ):
                 raise _refusal(self._archive, f"{str(name)!r} is a link, so the files of that directory are missing")
+        for name, _ in names:
+            if not exists(self._target / name):
+                self._write(self._target / name, b"", io.BytesIO())
         return self._target
 
     def _write(self, path: Path, head: bytes, content: IO[bytes]) -> None:

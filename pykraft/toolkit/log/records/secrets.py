@@ -106,6 +106,13 @@ def json_without_secrets(path: tuple[str, ...], value: Any) -> Any:
     return HIDDEN
 
 
+def secret_values(value: Any, path: tuple[str, ...] = ()) -> set[str]:
+    """Return the texts of the secrets in the result of `image_to_json`."""
+    if isinstance(value, dict) and (not path or path[0] in _SECTIONS):
+        return {*secret_values(each, (*path, key)) for key, each in value.items()}
+    return {value} if isinstance(value, str) and value and json_without_secrets(path, value) != value else set()
+
+
 def is_hidden(path: tuple[str, ...], value: Any) -> bool:
     """Return whether the value at a path of `image_to_json` only stands for a secret, as in a saved image."""
     return value in (HIDDEN, HIDDEN_BASE64) and json_without_secrets(path, "") == HIDDEN

@@ -20,13 +20,12 @@ from pykraft.core.log.epochs import FILE_NAME as EPOCHS
 from pykraft.core.log.epochs import read_epochs
 from pykraft.core.log.errors import LogStateError
 from pykraft.core.log.files import LOCK_NAME, read_state_file
-from pykraft.core.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.core.log.meta_properties import MetaProperties
 from pykraft.core.log.partition_metadata import FILE_NAME as PARTITION_METADATA
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, uuid_from_text
 from pykraft.toolkit.log.errors import warn_once
-from pykraft.toolkit.log.files.locate import PARTITION_DIRECTORY, SEARCHED_DIRECTORIES_MAX, TOPIC_ID_LINE
+from pykraft.toolkit.log.files.locate import PARTITION_DIRECTORY, TOPIC_ID_LINE
 from pykraft.toolkit.log.files.reader import Progress
 from pykraft.toolkit.log.origins import shown_path
 from pykraft.toolkit.log.recovery.errors import RecoveryError
@@ -39,48 +38,6 @@ _SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log(\.swap)?")
 _DELETED_SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log\.deleted")
 _BASE_OFFSET: Final = re.compile(r"[0-9]{20}")
 _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
-_NAME_EACH: Final = "give the path of each input instead of a directory that contains them"
-
-
-def data_directories(top: Path) -> Iterator[Path]:
-    """Yield the directories with a meta.properties in or below `top`."""
-    return (directory for directory, names in searched_directories(top) if META_PROPERTIES in names)
-
-
-def searched_directories(top: Path) -> Iterator[tuple[Path, list[str]]]:
-    """Yield `top` and the directories below it with the names of their files, but none inside a data directory.
-
-    Raises RecoveryError if the search is incomplete, because a recovery would then lack a disk.
-    """
-    for directory, below, names in _walk(top) if is_dir(top) else ():
-        for link in filter(Path.is_symlink, (directory / name for name in below)):
-            is_outside = not link.resolve().is_relative_to(top.resolve())
-            if is_outside and any(META_PROPERTIES in files for _, _, files in _walk(link)):
-                raise RecoveryError(f"{link} is a symbolic link that leads to a data directory: {_NAME_EACH}")
-        yield directory, names
-
-
-def _walk(top: Path) -> Iterator[tuple[Path, list[str], list[str]]]:
-    """Like `os.walk`, but skips the subdirectories of data directories. Raises RecoveryError if it cannot finish."""
-    for count, (directory, below, names) in enumerate(os.walk(top, onerror=_refuse_unreadable), 1):
-        if count > SEARCHED_DIRECTORIES_MAX:
-            raise RecoveryError(
-                f"{shown_path(top)} has more than {SEARCHED_DIRECTORIES_MAX:,} directories: {_NAME_EACH}"
-            )
-        below.sort()
-        if META_PROPERTIES in names:
-            below.clear()
-        yield Path(directory), below, names
-
-
-def _refuse_unreadable(error: OSError) -> None:
-    if Path(error.filename).name != "lost+found":  # Only root can read that directory of a file system.
-        raise unreadable_input(error.filename, error)
-
-
-def unreadable_input(path: str | Path, error: OSError) -> RecoveryError:
-    """Return the error for a file or directory that the search for a recovery's inputs cannot read."""
-    return RecoveryError(f"{path} cannot be read: {error.strerror}. Repair that, or {_NAME_EACH}")
 
 
 def require_stopped(data: Path, name: str) -> None:

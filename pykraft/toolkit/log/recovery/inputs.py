@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -11,18 +10,19 @@ from msgspec.structs import replace
 
 from pykraft.common.path_checks import exists
 from pykraft.core.image.model import DIRECTORY_UNASSIGNED
+from pykraft.core.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid
 from pykraft.toolkit.log.checks.copies import log_directory
 from pykraft.toolkit.log.errors import NotALogError
-from pykraft.toolkit.log.files.locate import SAVED_MARK, SURVEY_NAME
+from pykraft.toolkit.log.files.locate import SURVEY_NAME, log_in
 from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.log.files.text.source import require_binary
-from pykraft.toolkit.log.origins import is_copy, shown_path
-from pykraft.toolkit.log.recovery.data_directories import data_directories, searched_directories
+from pykraft.toolkit.log.origins import shown_path
+from pykraft.toolkit.log.recovery.arguments import parts_of
 from pykraft.toolkit.log.recovery.errors import RecoveryError
 from pykraft.toolkit.log.recovery.survey import Disk, Replica
-from pykraft.toolkit.log.recovery.survey_file import read_survey, surveys_below, unpack
+from pykraft.toolkit.log.recovery.survey_file import read_survey
 
 
 class Inputs(msgspec.Struct):
@@ -51,25 +51,16 @@ class Inputs(msgspec.Struct):
         Not every path needs to have a metadata log. Raises PykraftError, OSError.
         """
         inputs = cls(lost_brokers=lost_brokers, unchecked_brokers=unchecked_brokers)
-        named = [(unpack(path), str(shown_path(path))) for path in paths]
-        held = {path: [*surveys_below(path)] for path, _ in named}
-        named += [(unpack(file), str(shown_path(file))) for files in held.values() for file in files]
-        for path, name in named:
-            directories = [path] if exists(path / SURVEY_NAME) else [*data_directories(path)]
-            for data in directories:
-                if survey := read_survey(data):
+        for path in paths:
+            name = str(shown_path(path))
+            for part in parts_of(path):
+                is_data = exists(part / META_PROPERTIES)
+                if survey := read_survey(part):
                     inputs.surveyed += survey.disks
-                else:
-                    inputs.directories[data.resolve()] = name
-            if held.get(path) and not directories:
-                directories = [directory for directory, _ in searched_directories(path)]
-            if not directories or any(map(_has_log, directories)):
-                inputs._add_log(opened(path), name)
-        if not inputs.logs:
-            for path, name in named:
-                if is_copy(path):  # In an archive, a log may have been renamed or put beside its data directory.
-                    with suppress(NotALogError):
-                        inputs._add_log(opened(path), name)
+                elif is_data:
+                    inputs.directories[part.resolve()] = name
+                if log := log_in(part) if survey or is_data else part:
+                    inputs._add_log(opened(log), name)
         if not inputs.logs:
             raise NotALogError(f"no input has a {METADATA_DIRECTORY}: also name a node's metadata.log.dir")
         return inputs
@@ -80,13 +71,8 @@ class Inputs(msgspec.Struct):
         self.logs.append(log)
         self.names.append(name)
         data = log_directory(log).parent
-        if exists(data / "meta.properties") and not exists(data / SURVEY_NAME):
+        if exists(data / META_PROPERTIES) and not exists(data / SURVEY_NAME):
             self.directories[data.resolve()] = name
-
-
-def _has_log(directory: Path) -> bool:
-    patterns = f"{METADATA_DIRECTORY}/*[0-9]*", "[0-9]*.log", "[0-9]*.checkpoint"
-    return any(SAVED_MARK not in path.name for pattern in patterns for path in directory.glob(pattern))
 
 
 def without_repetitions(disks: Sequence[Disk]) -> list[Disk]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import socket
 import zipfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -18,22 +18,18 @@ from msgspec.structs import replace
 
 from pykraft.common.documents import read_json
 from pykraft.common.formats import check_format_version
-from pykraft.common.path_checks import exists, is_dir, is_file
+from pykraft.common.path_checks import exists, is_file
 from pykraft.core.log.files import open_private
 from pykraft.core.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.core.log.meta_properties import MetaProperties, read_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from pykraft.toolkit.log.errors import NotALogError
-from pykraft.toolkit.log.files.locate import CHECKPOINT_NAME, SEGMENT_NAME, SURVEY_NAME, begins_as_survey, with_replicas
+from pykraft.toolkit.log.errors import NotALogError, warn_once
+from pykraft.toolkit.log.files.archives import Need
+from pykraft.toolkit.log.files.locate import SURVEY_NAME, log_files, log_in, needed_files
 from pykraft.toolkit.log.files.reader import Progress
-from pykraft.toolkit.log.recovery.data_directories import (
-    data_directories,
-    read_disks,
-    require_stopped,
-    searched_directories,
-    unreadable_input,
-)
-from pykraft.toolkit.log.recovery.errors import RecoveryError
+from pykraft.toolkit.log.recovery.arguments import parts_of
+from pykraft.toolkit.log.recovery.data_directories import read_disks, require_stopped
+from pykraft.toolkit.log.recovery.errors import RecoveryError, incomplete_survey
 from pykraft.toolkit.log.recovery.node_config import read_node_config
 from pykraft.toolkit.log.recovery.survey import Disk
 
@@ -69,11 +65,15 @@ def write_survey(paths: Sequence[Path], target: Path, config: Path | None, progr
                 replace(disk, host=host, settings=settings, config_file=config_file)
                 for disk in read_disks(metas, progress)
             ]
-            survey = Survey(FORMAT_VERSION, disks, {name: path.stat().st_size for name, path in files.items()})
+            sizes = {name: path.stat().st_size if path else 0 for name, path in files.items()}
+            survey = Survey(FORMAT_VERSION, disks, sizes)
             with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED, compresslevel=1, strict_timestamps=False) as archive:
                 archive.writestr(SURVEY_NAME, msgspec.json.encode(survey))
                 for name, path in files.items():
-                    archive.write(path, name)
+                    if path is None:
+                        archive.writestr(name, b"")
+                    else:
+                        archive.write(path, name)
             for data in metas:  # A supervisor may have started the node meanwhile.
                 require_stopped(data, str(data))
             file.flush()
@@ -87,11 +87,10 @@ def write_survey(paths: Sequence[Path], target: Path, config: Path | None, progr
 def _directories_of_one_node(paths: Sequence[Path], target: Path) -> dict[Path, MetaProperties]:
     metas = {}
     for path in paths:
-        os.listdir(path)  # Says why a directory cannot be read.
-        found = [*data_directories(path.resolve())]
-        if not found:
-            raise RecoveryError(f"{path} has no {META_PROPERTIES}: name the node's log.dirs and its metadata.log.dir")
-        for data in found:
+        for data in map(Path.resolve, parts_of(path)):
+            if exists(data / SURVEY_NAME) or not exists(data / META_PROPERTIES):
+                fault = "is a survey" if exists(data / SURVEY_NAME) else f"has no {META_PROPERTIES}"
+                raise RecoveryError(f"{path} {fault}: name the node's log.dirs and its metadata.log.dir")
             if target.resolve().is_relative_to(data):
                 raise RecoveryError(f"{target} is inside {data}, which must not change: name a file elsewhere")
             require_stopped(data, str(data))
@@ -105,37 +104,27 @@ def _directories_of_one_node(paths: Sequence[Path], target: Path) -> dict[Path, 
     return metas
 
 
-def _metadata_files(directories: Sequence[Path]) -> dict[str, Path]:
-    """Return the files of the node's metadata log by their names in the archive."""
-    files: dict[str, Path] = {}
-    for data in directories:
-        log = data / METADATA_DIRECTORY
-        names = sorted(os.listdir(log)) if is_dir(log) else []
-        wanted = [name for name in names if SEGMENT_NAME.fullmatch(name) or CHECKPOINT_NAME.fullmatch(name)]
-        if not wanted:
-            continue
-        if files:
-            raise RecoveryError(
-                f"{files[META_PROPERTIES].parent} and {data} both have a {METADATA_DIRECTORY}: name only the"
-                " directories that the node last ran with"
-            )
-        if "quorum-state" in names:
-            wanted.append("quorum-state")
+def _metadata_files(directories: Sequence[Path]) -> dict[str, Path | None]:
+    """Return the files of the node's metadata log by their names in the survey, with None for an empty stand-in.
+
+    A log that lacks records only gets a warning: the node's messages still count, and `log recover` judges the log.
+    """
+    logs = {data: log for data in directories if (log := log_in(data))}
+    if len(logs) > 1:
+        raise RecoveryError(
+            f"{' and '.join(map(str, logs))} each have a {METADATA_DIRECTORY}: name only the directories that the node"
+            " last ran with"
+        )
+    files: dict[str, Path | None] = {}
+    for data, log in logs.items():
+        try:
+            log_files(log)
+        except NotALogError as error:
+            warn_once(str(error))
         files[META_PROPERTIES] = data / META_PROPERTIES
-        files |= {f"{METADATA_DIRECTORY}/{name}": log / name for name in wanted}
+        for path, need in needed_files(log).items():
+            files[f"{METADATA_DIRECTORY}/{path.name}"] = path if need is Need.CONTENT else None
     return files
-
-
-def unpack(path: Path) -> Path:
-    """Unpack an archive or survey to a temporary path; return other paths unchanged. Raises PykraftError, OSError."""
-    try:
-        found = with_replicas(path)
-    except NotALogError as error:
-        if begins_as_survey(path) and error.__cause__ is not None and not isinstance(error.__cause__, OSError):
-            raise _incomplete(path) from error
-        raise
-    is_compressed_survey = found != path and begins_as_survey(found)
-    return unpack(found) if is_compressed_survey else found
 
 
 def read_survey(directory: Path) -> Survey | None:
@@ -150,22 +139,5 @@ def read_survey(directory: Path) -> Survey | None:
     survey = read_json(directory / SURVEY_NAME, "a survey", decode)
     for name, size_bytes in survey.files.items():
         if not is_file(directory / name) or (directory / name).stat().st_size != size_bytes:
-            raise _incomplete(directory)
+            raise incomplete_survey(directory)
     return survey
-
-
-def surveys_below(top: Path) -> Iterator[Path]:
-    """Yield the `log survey` files in or below `top`, without searching Kafka's data directories."""
-    for directory, names in searched_directories(top):
-        if META_PROPERTIES in names:
-            continue
-        for name in sorted(names):
-            try:
-                if begins_as_survey(directory / name):
-                    yield directory / name
-            except OSError as error:  # Only its owner can read a survey.
-                raise unreadable_input(directory / name, error) from error
-
-
-def _incomplete(path: Path) -> RecoveryError:
-    return RecoveryError(f"the survey {path} is cut short or damaged: copy it again, or repeat `pykraft log survey`")

@@ -36,8 +36,12 @@ def follow(log: StoredLog, selection: Selection, window: Window, wait: Wait) -> 
     """Yield the selected changes from the start of `window` on. Raises LogError, OSError, and what `wait` raises."""
     while True:
         if log.segments and not (log.checkpoints and log.gap_before(log.checkpoints[-1])):
+            tail = _Tail(log, wait)
             try:
-                yield from history(log, selection, window, batches=_Tail(log, wait).batches)
+                yield from history(log, selection, window, batches=tail.batches)
+            except FileNotFoundError:
+                if tail.has_begun or log.reopened() == log:
+                    raise  # Otherwise the node has deleted a file that the start needed, and nothing was yielded yet.
             except _Interruption as interruption:
                 yield interruption.change
                 window = window._replace(first=interruption.change.offset)
@@ -54,10 +58,11 @@ class _Tail:
         self._last: LoggedBatch | None = None
         self._starts: list[int] = []
         self._epochs: list[int] = []
+        self.has_begun = False
 
     def batches(self, place: BatchLocation) -> Iterator[LoggedBatch]:
         """Yield the batches from `place` on. Raises _Interruption, LogError, OSError."""
-        failed_at = None
+        failed_at, self.has_begun = None, True
         while True:
             try:
                 self._log = self._log.reopened()
@@ -71,9 +76,9 @@ class _Tail:
                     self._last, place = logged, logged.end
                     yield logged
             except DamagedLogError, NotALogError, FileNotFoundError:
-                if failed_at == place:
+                if failed_at == (place, self._log):
                     raise
-                failed_at = place  # The files may have changed while they were read.
+                failed_at = place, self._log  # A failure is final only if the same files fail twice.
                 continue
             failed_at = None
             self._wait(place)

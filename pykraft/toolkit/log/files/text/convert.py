@@ -5,6 +5,7 @@ Offsets stay as they are: a NoOpRecord stands in for each record that is missing
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Final, NamedTuple
 from pykraft.common.user_files import read_lines
 from pykraft.core.image.metadata_version import FEATURE_NAME
 from pykraft.core.log.batch import ControlRecordType, encode_batch, encode_batches, encode_control_batch
+from pykraft.core.log.batch_walk import file_bytes
 from pykraft.core.log.checkpoint import CheckpointWriter, checkpoint_name
 from pykraft.core.log.epochs import OffsetAndEpoch
 from pykraft.core.log.files import open_private
@@ -98,9 +100,15 @@ class Conversion:
 
     def _parse(self, path: Path) -> Parser:
         parser = Parser()
+        with file_bytes(path) as data:
+            if all(re.search("ffset".encode(codec), data) for codec in ("utf-8", "utf-16-le")):
+                raise NotALogError(
+                    f"{self._shown} changes between UTF-8 and UTF-16 in its middle: save each part as UTF-8, and join"
+                    " the parts again"
+                )
         with path.open("rb") as file:
             pieces = filter(None, read_lines(file, ENTRY_CHARACTERS_MAX))
-            lines = (each.decode(errors="replace") for piece in pieces for each in piece.splitlines())  # also at CR
+            lines = (_decoded(each) for piece in pieces for each in piece.splitlines())  # also at CR
             for count, _ in enumerate(parser.read(lines)):
                 if count > 2 * RECORDS_MAX:
                     raise self._too_large()
@@ -318,6 +326,14 @@ def _end_by_time(snapshot: Sequence[TextRecord], records: Sequence[TextRecord]) 
         return OffsetAndEpoch(0, epoch)
     contained = next((each for each in reversed(records) if each.timestamp_ms <= time_ms), None)
     return OffsetAndEpoch(records[0].offset if contained is None else contained.offset + 1, epoch)
+
+
+def _decoded(line: bytes) -> str:
+    """Decode a line as UTF-8, or else as Windows-1252, in which Java and editors on Windows write by default."""
+    try:
+        return line.decode()
+    except UnicodeDecodeError:
+        return line.decode("cp1252", errors="replace")
 
 
 def _batches(offset: int, records: Sequence[TextRecord], *, fills_gaps: bool = True) -> Iterator[bytes]:
