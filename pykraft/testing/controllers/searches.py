@@ -43,18 +43,26 @@ class RequestSearch:
         self._found: list[Request] = []
         self._decided = self._after
         """The number of the last request that needs no further check. All matches up to it are in `_found`."""
+        self._missed: str | None = None
+        """Why a wait may have missed a match, if it may."""
 
     def so_far(self) -> list[Request]:
         """Return the matching requests. Raises IncompleteSearchError if the journal may have dropped one."""
         found = [each for each in self._journal.after(self._after) if self._matches(each)]
-        if dropped := self._dropped():
-            raise _incomplete(dropped, found, has_mark=self._has_mark)
-        return found
+        return self._complete(found, self._dropped(self._after))
 
     def handled(self, count: int) -> list[Request]:
-        """Return the first `count` matching requests that have been handled, or an empty list if there are fewer."""
+        """Return the first `count` matching requests that have been handled, or an empty list if there are fewer.
+
+        Raises IncompleteSearchError if an earlier match may have been dropped before this search saw it.
+        """
         found = self._handled(count)
-        return found if len(found) == count else []
+        return self._complete(found, self._missed) if len(found) == count else []
+
+    def _complete(self, found: list[Request], dropped: str | None) -> list[Request]:
+        if dropped:
+            raise _incomplete(dropped, found, has_mark=self._has_mark)
+        return found
 
     def timeout(self, count: int, timeout_s: float) -> WaitTimeoutError:
         """Return the error for an expired wait, with a summary of the requests that arrived instead."""
@@ -64,12 +72,12 @@ class RequestSearch:
         subject = f"{self._api}{' '.join(filters)}".strip()
         seen = (self._summary(each) for each in self._journal.after(self._after))
         error = _timeout("request", subject, len(self._handled(count)), count, timeout_s, self._has_mark, seen)
-        return WaitTimeoutError("; ".join(filter(None, [str(error), self._dropped()])))
+        return WaitTimeoutError("; ".join(filter(None, [str(error), self._missed])))
 
-    def _dropped(self) -> str | None:
-        if self._has_mark and self._after < self._history.last_reset.last_request:
+    def _dropped(self, after: int) -> str | None:
+        if self._has_mark and after < self._history.last_reset.last_request:
             return "reset() has dropped requests"
-        has_dropped = self._journal.has_dropped(self._match.api, self._after)
+        has_dropped = self._journal.has_dropped(self._match.api, after, self._match.client_id)
         return f"the journal has dropped older {self._api}requests" if has_dropped else None
 
     @property
@@ -84,7 +92,9 @@ class RequestSearch:
     def _handled(self, count: int) -> list[Request]:
         found = self._found.copy()
         is_final = self._match.when is None  # A predicate's result may change.
-        for request in self._journal.after(self._decided):
+        unseen = self._journal.after(self._decided)
+        self._missed = self._missed or self._dropped(self._decided)
+        for request in unseen:
             if len(found) == count:
                 break
             if request.duration_s is None:

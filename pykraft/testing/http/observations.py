@@ -70,7 +70,8 @@ def list_requests(handle: Handle, arguments: RequestFilters, given: Given) -> li
     found: Sequence[Request] = ()
     if arguments.needed:
         with suppress(WaitTimeoutError):
-            found = handle.wait_requests(count=arguments.needed, timeout_s=arguments.wait_s or 0, **options)
+            wait = partial(handle.wait_requests, count=arguments.needed, timeout_s=arguments.wait_s or 0, **options)
+            found = _kept(wait, arguments)
     completed = [each for each in _kept(partial(handle.requests, **options), arguments) if each.duration_s is not None]
     found = arguments.require(
         max(completed, found, key=len),  # A busy journal may have dropped some since the wait.

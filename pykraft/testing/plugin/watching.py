@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from pykraft.common.host import UnsupportedHostError, host_error
 from pykraft.faults.rule import Rule
+from pykraft.journal.journal import dropped_text
 from pykraft.journal.text import one_line
 from pykraft.lab.errors import last_lines
 from pykraft.testing.controllers.controller_handle import Controller
@@ -187,7 +188,7 @@ def _controller_sections(controller: Controller, *, shows_idle: bool) -> Iterato
     name = f"controller {controller.node_id} at {controller.address}"
     requests = [each for each in controller.journal if shows_idle or not is_idle(each)]
     if requests:
-        lines = map(one_line, requests[-REQUESTS_SHOWN_MAX:])
+        lines = [*filter(None, [dropped_text(controller.journal)]), *map(one_line, requests[-REQUESTS_SHOWN_MAX:])]
         yield f"journal of {name}, the last of {len(requests)} requests", "\n".join(lines)
     events = controller.events[-EVENTS_SHOWN_MAX:]
     yield f"events of {name}", "\n".join(map(_event, events))
