@@ -181,6 +181,17 @@ def test_wait_consumed_ignores_trailing_aborted_records_and_markers(c, clients, 
         c.wait_assigned("billing", timeout_s=0)
 
 
+def test_wait_consumed_names_a_subscribed_topic_that_does_not_exist(c, clients):
+    c.produce("orders", "x")  # With the classic protocol, librdkafka does not tell the broker of such a topic.
+    consumer = clients.confluent_consumer({"enable.auto.commit": False, "group.protocol": "consumer"})
+    consumer.subscribe(["orders", "refnuds"])
+    while (message := consumer.poll(WAIT_S)).error():
+        pass
+    consumer.commit(message, asynchronous=False)
+    with pytest.raises(WaitTimeoutError, match="refnuds"):
+        c.wait_consumed("billing", timeout_s=0.2)
+
+
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_wait_consumed_still_sees_lag_after_a_member_leaves(c, clients, protocol):
     for topic in ("orders", "refunds"):

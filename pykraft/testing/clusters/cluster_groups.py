@@ -37,6 +37,8 @@ def require_consumed(brokers: ClusterBrokers, group_id: str) -> None:
     group, commits = _find(brokers, group_id)
     topics = _topics(group, commits)
     for topic in topics:
+        if topic not in brokers.image().topics_by_name:
+            raise NotYetError(f"it subscribes to the topic {topic!r}, which does not exist")
         brokers.require_settled(topic)
     lags = lags_of(brokers, group, commits)
     if not lags or any(lags.values()):
