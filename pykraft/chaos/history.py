@@ -31,7 +31,7 @@ class History:
     scheduled: AbstractSet[int] | None = None
     """The numbers of the faults that the schedule injected; None if the schedule was empty on purpose."""
     unmet_rules: list[str] = field(default_factory=list)
-    """The descriptions of the fault plan's rules that never fired, and are not optional."""
+    """The descriptions of the rules, of the fault plan or the schedule, that never fired, and are not optional."""
     is_complete: bool = False
     exited_s: float | None = None
     """The time at which the application exited by itself, if it did. If it failed, `crash` says how."""

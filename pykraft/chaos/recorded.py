@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from pykraft.chaos.faults import SECONDS_MAX, fault_named
+from pykraft.chaos.outages import Outages, OutageTracker
 from pykraft.chaos.schedule import STEPS_MAX, Schedule, Step
 from pykraft.core.controller.secrets import is_secret_config
 from pykraft.core.image.delta import MetadataDelta
@@ -23,10 +24,10 @@ from pykraft.faults.errors import FaultError
 from pykraft.toolkit.log.files.reader import Progress, StoredLog
 from pykraft.toolkit.log.timeline.changes import is_unclean
 from pykraft.toolkit.log.timeline.playback import Playback
-from pykraft.toolkit.log.timeline.points import Window
+from pykraft.toolkit.log.timeline.points import Window, time_of
 
 GAP_S: Final = 10.0
-"""The default limit to which a quiet period between two recorded events is shortened."""
+"""The default limit to which the time without an outage between two recorded events is shortened."""
 CATCH_UP_MS: Final = 5_000
 """How long a replica that can fetch may take to rejoin the ISR. A longer lag is reproduced with `hold_replicas`."""
 TOGETHER_MS: Final = 1_000
@@ -90,39 +91,47 @@ class _Broker:
 
 
 def recorded_schedule(
-    log: StoredLog, first: int, last: int, session_s: float, gap_s: float = GAP_S, progress: Progress | None = None
+    log: StoredLog,
+    first: int,
+    last: int,
+    session_s: float,
+    gap_s: float | None = None,
+    progress: Progress | None = None,
 ) -> Schedule:
     """Return a schedule that reproduces the log's events after offset `first`, up to and including `last`.
 
     The schedule is for a cluster with the state at `first` and a broker session timeout of `session_s`. The time
-    between two steps is as recorded, capped at `gap_s`, but long enough for the earlier step to take effect. Raises
-    FaultError if there are too many steps, and LogError or OSError.
+    between two steps is as recorded, but long enough for the earlier step to take effect. `gap_s` caps that time; by
+    default only its part without an outage is capped. Raises FaultError if there are too many steps, and LogError or
+    OSError.
     """
     playback = Playback(log, Window(first + 1, last), progress, is_whole=False)
-    incident = _Incident(log.image(first))
+    image, span = log.image(first), (time_of(log, first), time_of(log, last))
+    incident = _Incident(image, OutageTracker(image, span[0]))
     for step in playback.entries():
         if isinstance(step, list):
             for offset, time_ms, topic, number, before, after in step:
                 if offset > first:
-                    incident.at(offset, time_ms).on_partition((topic.name, number), before, after)
+                    incident.at(offset, time_ms).on_partition((topic.name, number), before, after, playback.image)
         elif playback.image.offset > first:
             incident.at(step.offset, step.time_ms).on_delta(step.delta, step.image)
     events = _merged(incident.finish())
-    duration_s = _place(events, session_s, gap_s)
+    duration_s = _place(events, incident.outages.finish(span[1]), span, session_s, gap_s)
     steps = tuple(_step(each) for each in events if not each.is_end) if duration_s <= SECONDS_MAX else ()
     if len(steps) > STEPS_MAX or duration_s > SECONDS_MAX:
         raise FaultError(
             f"this part of the log needs {len(events)} steps in {duration_s:.0f} s, and a schedule has at most"
-            f" {STEPS_MAX} in {SECONDS_MAX:.0f} s: choose a shorter part"
+            f" {STEPS_MAX} in {SECONDS_MAX:.0f} s: choose a shorter part, or give --max-gap"
         )
     description = f"Offsets {first + 1} to {last} of a recorded log, for the cluster from that log at offset {first}."
-    return Schedule(log.root.name, description, duration_s, steps)
+    return Schedule(log.root.name, description, duration_s, steps, optional_rules=False)
 
 
 class _Incident:
     """Derives fault events from the changes in a metadata log."""
 
-    def __init__(self, image: MetadataImage) -> None:
+    def __init__(self, image: MetadataImage, outages: OutageTracker) -> None:
+        self.outages = outages
         self._events: list[_Event] = []
         self._position, self._time_ms = float(image.offset), 0
         self._brokers = defaultdict[int, _Broker](_Broker)
@@ -156,12 +165,16 @@ class _Incident:
         """Derive events from the changes to brokers, topics and topic configs in a metadata delta."""
         for key, before in delta.brokers.items():
             self._on_broker(key, before, image.brokers.get(key))
+        for kind, name in delta.configs:
+            if kind == ResourceType.BROKER or (kind == ResourceType.TOPIC and name in image.topics_by_name):
+                self.outages.on_configs(image, self._time_ms, name if kind == ResourceType.TOPIC else None)
         created = set()
         for topic_id, change in delta.topics.items():
             if change.removed is not None:
                 self._add("delete_topic", topic=change.name)
                 for number, state in change.removed.partitions.items():
                     self._follow_lags((change.name, number), state, None)
+                    self.outages.on_partition((change.name, number), None, image, self._time_ms)
             if (topic := image.topics_by_id.get(topic_id)) is None:
                 continue
             new = sorted(number for number, before in change.partitions.items() if before is None)
@@ -173,7 +186,9 @@ class _Incident:
             elif new:
                 self._add("create_partitions", topic=topic.name, count=len(topic.partitions), assignments=assignments)
             for number, earlier in change.partitions.items():
-                self.on_partition((topic.name, number), earlier or topic.partitions[number], topic.partitions[number])
+                self.on_partition(
+                    (topic.name, number), earlier or topic.partitions[number], topic.partitions[number], image
+                )
         for (kind, name), old in delta.configs.items():
             if kind == ResourceType.TOPIC and name in image.topics_by_name and name not in created:
                 now = image.topic_configs(name)
@@ -243,7 +258,9 @@ class _Incident:
 
     # -- partitions --------------------------------------------------------------------------------------------------
 
-    def on_partition(self, name: tuple[str, int], before: PartitionRegistration, after: PartitionRegistration) -> None:
+    def on_partition(
+        self, name: tuple[str, int], before: PartitionRegistration, after: PartitionRegistration, image: MetadataImage
+    ) -> None:
         """Derive reassignments, leader elections and replica lags from a partition change."""
         if (target := _target(after)) != _target(before):
             self._add("reassign", topic=name[0], partition=name[1], replicas=target)
@@ -252,6 +269,7 @@ class _Incident:
         elif before.leader != after.leader == after.preferred_replica and before.leader in after.isr:
             self._add("elect_leaders", partitions={name[0]: [name[1]]})
         self._follow_lags(name, before, after)
+        self.outages.on_partition(name, after, image, self._time_ms)
 
     def _follow_lags(
         self, name: tuple[str, int], before: PartitionRegistration, after: PartitionRegistration | None
@@ -274,7 +292,9 @@ class _Incident:
                     lag.enabled_ms = (lag.enabled_ms or self._time_ms) if broker.is_up else None
             elif (lag := broker.lags.pop(name, None)) is not None:
                 broker.leaderless.discard(name)
-                lag.is_slow |= lag.enabled_ms is not None and self._time_ms - lag.enabled_ms > CATCH_UP_MS
+                # An outage may last until the replica is in sync, and `_place` adds only a second for that.
+                allowed_ms = TOGETHER_MS if self.outages.is_out(name) else CATCH_UP_MS
+                lag.is_slow |= lag.enabled_ms is not None and self._time_ms - lag.enabled_ms > allowed_ms
                 if self._hold(key, name, lag) and after is not None and key in after.isr:
                     self._add("release_replicas", broker=key, partitions={name[0]: [name[1]]})
 
@@ -313,15 +333,27 @@ def _merged(events: list[_Event]) -> list[_Event]:
     return merged
 
 
-def _place(events: list[_Event], session_s: float, gap_s: float) -> float:
-    """Set each event's start time `at_s` in the fault schedule, and return the schedule's duration in seconds."""
+def _place(
+    events: list[_Event], outages: Outages, span: tuple[int, int], session_s: float, gap_s: float | None
+) -> float:
+    """Set each event's start time `at_s` in the fault schedule, and return the schedule's duration in seconds.
+
+    `span` has the times at which the chosen part of the log begins and ends.
+    """
     at_s, before = 1.0, None
-    for event in events:
-        if before is not None:
-            recorded_s = min(gap_s, (event.time_ms - before.time_ms) / 1000) if before.time_ms else 0.0
-            at_s += max(recorded_s, 0.0 if before.name == event.name in _IN_BULK else _settle_s(before, session_s))
-        event.at_s, before = round(at_s, 1), event
-    return round(at_s + (0.0 if before is None else _settle_s(before, session_s)) + 1.0, 1)
+    for event in (*events, None):
+        start_ms = before.time_ms if before and before.time_ms else span[0]
+        end_ms = span[1] if event is None else event.time_ms
+        settle_s = 0.0 if before is None else _settle_s(before, session_s)
+        outage_s = outages.seconds(start_ms, end_ms)
+        healthy_s = (end_ms - start_ms) / 1000 - outage_s if before and before.time_ms and event else 0.0
+        if outage_s and outages.has_start(start_ms - TOGETHER_MS, end_ms):
+            outage_s += settle_s  # The log has the time of a fault's effect, and the step is the cause of that effect.
+        recorded_s = outage_s + min(GAP_S, healthy_s) if gap_s is None else min(gap_s, outage_s + healthy_s)
+        at_s += max(recorded_s, 0.0 if before and event and before.name == event.name in _IN_BULK else settle_s)
+        if event is not None:
+            event.at_s, before = round(at_s, 1), event
+    return round(at_s + 1.0, 1)
 
 
 def _settle_s(event: _Event, session_s: float) -> float:

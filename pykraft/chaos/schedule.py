@@ -20,7 +20,7 @@ from pykraft.faults.errors import FaultError, unknown
 FORMAT: Final = 1
 STEPS_MAX: Final = 5_000
 SHIPPED: Final = Path(__file__).with_name("schedules")
-_KEYS: Final = ("format", "description", "duration_s", "wait_for_application", "step")
+_KEYS: Final = ("format", "description", "duration_s", "wait_for_application", "optional_rules", "step")
 SIGTERM_SHARE: Final = 0.7
 """How far into a fault, as a fraction of its duration, SIGTERM is sent. The application should hit the fault first."""
 
@@ -49,7 +49,7 @@ class Schedule(NamedTuple):
 
     `name` appears in reports. `was_cut` is true if steps were dropped to fit a shorter duration. With
     `wait_for_application`, the schedule's clock stops at each restart or pause of the application, and resumes when the
-    application has recovered.
+    application has recovered. Without `optional_rules`, a run does not pass if the rule of an `on` step never fires.
     """
 
     name: str
@@ -58,6 +58,7 @@ class Schedule(NamedTuple):
     steps: tuple[Step, ...]
     was_cut: bool = False
     wait_for_application: bool = False
+    optional_rules: bool = True
 
     @property
     def faults(self) -> list[Fault]:
@@ -101,6 +102,8 @@ class Schedule(NamedTuple):
         tables = [_lines({"format": FORMAT, "description": self.description, "duration_s": self.duration_s})]
         if self.wait_for_application:
             tables[0] += _lines({"wait_for_application": True})
+        if self.optional_rules:
+            tables[0] += _lines({"optional_rules": True})
         for at_s, fault, other in self.steps:
             more = {} if other is None else {"with_transactions": _table(other)}
             tables.append("[[step]]\n" + _lines({"at_s": at_s, **_table(fault), **more}))
@@ -127,7 +130,7 @@ def load_schedule(source: str | os.PathLike[str]) -> Schedule:
         raise FaultError(str(error)) from error
     check_format_version(document.get("format"), FORMAT, name)
     try:
-        return _schedule(name, document)
+        return _schedule(name, {"optional_rules": source in shipped_names(), **document})
     except FaultError as error:
         raise FaultError(f"{name}: {error}") from None
 
@@ -150,7 +153,8 @@ def _schedule(name: str, document: Mapping[str, Any]) -> Schedule:
         raise FaultError(f"a step has at_s={steps[-1].at_s:g}, after duration_s={duration_s:g}: raise the duration")
     description = converted("description", document.get("description", ""), str)
     waits = converted("wait_for_application", document.get("wait_for_application", False), bool)
-    return Schedule(name, description, duration_s, tuple(steps), wait_for_application=waits)
+    optional = converted("optional_rules", document["optional_rules"], bool)
+    return Schedule(name, description, duration_s, tuple(steps), wait_for_application=waits, optional_rules=optional)
 
 
 def _step(number: int, table: Mapping[str, Any]) -> Step:

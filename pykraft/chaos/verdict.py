@@ -154,7 +154,7 @@ def _reasons_against_any_verdict(history: History) -> Iterator[str]:
         if not any(step.took_effect for step in steps):
             yield "no step of the schedule took effect" if steps else "the run ended before any fault"
     if history.unmet_rules:
-        yield f"a rule of --faults never fired: correct {some(history.unmet_rules)}, or give it `optional = true`"
+        yield f"a fault rule never fired: correct {some(history.unmet_rules)}, or give it `optional = true`"
     if history.unhealed is not None:
         yield f"the cluster did not heal: {history.unhealed}"
 

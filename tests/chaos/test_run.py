@@ -438,6 +438,18 @@ def test_a_scheduled_produce_error_affects_only_the_given_partition(c, tmp_path)
 
 
 @pytest.mark.parametrize(
+    ("top", "option", "code"), [("", "", 2), ("", "optional = true", 0), ("optional_rules = true", "", 0)]
+)
+def test_a_run_has_no_verdict_if_an_on_step_of_ones_own_schedule_never_fired(tmp_path, top, option, code):
+    step = '[[step]]\nat_s = 0\nfault = "on"\napi = "Produce"\ndelay_s = 0.01\n'
+    (tmp_path / "own.toml").write_text(f'{top}\nduration_s = 1\n{step}{step}topic = "ordres"\n{option}\n')
+    application = "import time\nwhile True:\n    produce(a, os.urandom(8))\n    time.sleep(0.05)"
+    result = chaos(tmp_path, f"import os\n{application}", "--json", "--schedule", "own.toml")
+    assert result.returncode == code, result.stderr
+    assert ("ordres" in (json.loads(result.stdout)["runs"][0]["no_verdict"] or "")) == bool(code)
+
+
+@pytest.mark.parametrize(
     ("rule", "code"), [('api = "Produce"', 0), ('api = "EndTxn"', 2), ('api = "EndTxn"\noptional = true', 0)]
 )
 def test_a_run_has_no_verdict_if_a_rule_of_its_fault_plan_never_fired(tmp_path, rule, code):

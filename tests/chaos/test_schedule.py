@@ -45,7 +45,7 @@ def test_a_seeded_schedule_keeps_the_steps_that_release_0_3_generated():
     plain = []
     for schedule in schedules:
         steps = (Step(*step[:2]) for step in schedule.steps if not is_added(step.fault))
-        plain.append(schedule._replace(steps=tuple(steps)).to_toml())
+        plain.append(schedule._replace(steps=tuple(steps))._replace(optional_rules=False).to_toml())
     assert sha256("".join(plain).encode()).hexdigest()[:16] == "8811509decf02d58"
     assert all({"kill_in_commit", "rebalance"} < {fault.name for fault in each.faults} for each in schedules)
 

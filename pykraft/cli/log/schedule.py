@@ -32,9 +32,9 @@ def add_schedule(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--max-gap",
         type=seconds,
-        default=GAP_S,
         metavar="SECONDS",
-        help="cut the quiet time between two steps to this (default: %(default)g)",
+        help="cut the time between two steps to this, even during an outage (default: outages keep their length, and"
+        f" other time is cut to {GAP_S:g})",
     )
     skip_unknown_option(parser)
     json_option(parser, "print the schedule as one JSON object instead of TOML")
@@ -43,7 +43,7 @@ def add_schedule(parser: argparse.ArgumentParser) -> None:
 
 def run_schedule(options: argparse.Namespace) -> int:
     """Print a schedule of faults that reproduces the events between --from and --until."""
-    if not options.max_gap >= 0:
+    if options.max_gap is not None and not options.max_gap >= 0:
         raise UsageError(f"--max-gap {options.max_gap}: give 0 or more seconds")
     log = opened(options)
     if options.start is None:
@@ -60,7 +60,7 @@ def run_schedule(options: argparse.Namespace) -> int:
     text = schedule.to_toml()
     sys.stdout.write(json.dumps(tomllib.loads(text)) + "\n" if options.json else text)
     say(
-        f"{counted(len(schedule.steps), 'step')} in {schedule.duration_s:g} s, for a cluster with"
-        f" --from-log and --until {image.offset}"
+        f"The schedule has {counted(len(schedule.steps), 'step')} and takes {schedule.duration_s:g} s, on a cluster"
+        f" with --from-log and --until {image.offset}"
     )
     return DONE

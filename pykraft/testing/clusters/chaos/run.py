@@ -24,6 +24,7 @@ from pykraft.broker.state import SimulatedBrokerError
 from pykraft.chaos.catch_up import CATCH_UPS_MAX, CatchUp, Phase
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.faults import Fault, RestartApplication, Seconds, converted
+from pykraft.chaos.harms import NoEffect
 from pykraft.chaos.history import History
 from pykraft.chaos.recorder import ATTEMPTS_MAX, Recorder
 from pykraft.chaos.report import ChaosReport
@@ -426,6 +427,9 @@ class ChaosDriver:
         self.history.crash = crash
         self.history.exited_s = exited_s
         self.history.unmet_rules = [repr(each) for each in unmet_rules(planned)]
+        if not self.runner.schedule.optional_rules:
+            unmatched = (each for each in self.runner.faults if each.note == NoEffect.NO_MATCH)
+            self.history.unmet_rules += [each.description for each in unmatched if not each.options.get("optional")]
         report = verdict(self.history)
         if report.findings:
             report = msgspec.structs.replace(report, schedule_file=self._save_schedule(directory, report.notes))

@@ -45,6 +45,14 @@ def end_of(log: StoredLog) -> End:
     return found
 
 
+def time_of(log: StoredLog, offset: int) -> int:
+    """Return the timestamp of the record at an offset, or of the snapshot that has it. Raises LogError, OSError."""
+    found = next(filter(None, (last_batch(each, offset) for each in reversed(log.segments))), None)
+    if found is not None and offset < found[1].next_offset:
+        return found[1].max_timestamp_ms
+    return next((last_contained_timestamp_ms(each.path) for each in log.checkpoints if each.end.offset > offset), 0)
+
+
 def resolve(log: StoredLog, point: Point) -> int | datetime:
     """Convert a user-supplied log position to an offset or a timezone-aware datetime.
 
