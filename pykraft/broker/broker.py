@@ -227,6 +227,8 @@ class SimulatedBroker(Explained):
             raise SimulatedBrokerError(
                 f"broker {self.broker_id} is running: call restart(), or kill() or shut_down() first"
             )
+        if self._state.free_id is not None:
+            self._state.free_id(self.broker_id, self._state.epoch)
         start_servers(self._server.in_thread(), [self._server])
 
     def kill(self) -> None:

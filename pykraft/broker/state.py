@@ -111,6 +111,11 @@ class BrokerState:
     This avoids sending a request, which could trigger a test's fault rules. The field itself is None if the broker was
     given only the controller's address.
     """
+    free_id: Callable[[int, int], None] | None = field(init=False, default=None, repr=False)
+    """Ends the controller's session of the incarnation with this broker id and epoch, if that incarnation is fenced.
+
+    From Kafka 4.0 on, a restart would otherwise wait for the session timeout. The fixtures supply this function.
+    """
 
     @property
     def is_zk_broker(self) -> bool:

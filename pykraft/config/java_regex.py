@@ -44,12 +44,17 @@ _POSIX: Final = {
     "Space": r" \t-\r",
 }
 _CATEGORY: Final = r"(?:Is|gc=|general_category=)?(L[ultmo]?|M[nce]?|N[dlo]?|P[cdseifo]?|S[mcko]?|Z[slp]?|C[cf])"
+_OTHER_PROPERTY: Final = r"(?:Is|In|java|\w+=)[\w -]+|C[nos]?|L[CD1]|all"
 _CODE_POINT: Final = r"\\(?:0([0-3][0-7]{2}|[0-7]{1,2})|x([0-9a-fA-F]{2})|x\{([0-9a-fA-F]{1,6})\}|u([0-9a-fA-F]{4}))"
 _NAME: Final = "[a-zA-Z][a-zA-Z0-9]*"
 
 
 class JavaRegexError(ValueError):
     """Java rejects the pattern, or Python has nothing with the same meaning."""
+
+
+class UntranslatableRegexError(JavaRegexError):
+    """The pattern has a construct that Java may accept, and for which Python has nothing with the same meaning."""
 
 
 class _Part(NamedTuple):
@@ -66,7 +71,9 @@ def compile_java(pattern: str) -> re.Pattern[str]:
     try:
         return re.compile(text, re.ASCII)
     except (re.error, OverflowError) as error:
-        raise JavaRegexError(getattr(error, "msg", "a number is too large")) from None
+        reason = getattr(error, "msg", "a number is too large")
+        is_valid_in_java = reason.startswith(("look-behind", "invalid group reference", "cannot refer"))
+        raise (UntranslatableRegexError if is_valid_in_java else JavaRegexError)(reason) from None
 
 
 def find_all(pattern: re.Pattern[str], text: str) -> Iterator[re.Match[str]]:
@@ -137,7 +144,8 @@ class _Translator:
     def _set_flags(self, found: re.Match[str]) -> None:
         on, off = set(found[1]), set(found[2] or "")
         if unknown := (on | off) - set("is"):
-            raise JavaRegexError(f"the flag {min(unknown)} is not supported, only i and s are")
+            error = UntranslatableRegexError if unknown <= set("cdmuxU") else JavaRegexError
+            raise error(f"the flag {min(unknown)} is not supported, only i and s are")
         self._flags = (self._flags | on) - off
 
     def _repeated(self) -> _Part:
@@ -149,9 +157,11 @@ class _Translator:
         count, least, mode = found.groups()
         # The engines differ in what such groups have captured after an empty round, or after backtracking.
         if count != "?" and atom.can_be_empty:
-            raise JavaRegexError("repeating something that can be empty is not supported")
+            raise UntranslatableRegexError("repeating something that can be empty is not supported")
         if self._groups - groups > (0 if mode == "+" else sys.maxsize if count == "?" else is_capture):
-            raise JavaRegexError("a capturing group in a repeated or possessive group is not supported: use (?:…)")
+            raise UntranslatableRegexError(
+                "a capturing group in a repeated or possessive group is not supported: use (?:…)"
+            )
         text = f"(?>(?:(?>{atom.text})){count})" if mode == "+" else f"(?:{atom.text}){count}{mode}"
         return _Part(text, atom.can_be_empty or count in "?*" or int(least or 1) == 0)
 
@@ -159,7 +169,9 @@ class _Translator:
         if found := self.take(r"[$^]|\\[AzZ]"):
             return _Part(_ANCHORS[found[0]], True)
         if found := self.take("[?*+{]"):
-            raise JavaRegexError(f"'{found[0]}' has nothing to repeat, or is no valid repetition")
+            is_count = found[0] == "{" and self.peek(r"[0-9]+(?:,[0-9]*)?\}") is not None
+            error = UntranslatableRegexError if is_count else JavaRegexError
+            raise error(f"'{found[0]}' has nothing to repeat, or is no valid repetition")
         if self.take(r"\("):
             return self._group()
         if self.take(r"\."):
@@ -175,7 +187,7 @@ class _Translator:
     def _enter(self) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise JavaRegexError(f"groups are nested more than {DEPTH_MAX} deep")
+            raise UntranslatableRegexError(f"groups are nested more than {DEPTH_MAX} deep")
 
     def _group(self) -> _Part:
         self._enter()
@@ -192,7 +204,9 @@ class _Translator:
         if not self.take(r"\)"):
             raise JavaRegexError("a group is not closed")
         if special and self._groups > groups:
-            raise JavaRegexError("a capturing group in a lookaround or atomic group is not supported: use (?:…)")
+            raise UntranslatableRegexError(
+                "a capturing group in a lookaround or atomic group is not supported: use (?:…)"
+            )
         self._flags, self._depth = outer_flags, self._depth - 1
         return _Part(f"({opening}{inner.text})", inner.can_be_empty or opening[-1:] in ("=", "!"))
 
@@ -214,7 +228,7 @@ class _Translator:
         nested = 0
         while self.peek(r"(?!&&)." if is_first and not members else r"(?!&&)[^\]]"):
             if not is_first and self.peek("&"):
-                raise JavaRegexError(r"write \& for an ampersand after &&")
+                raise UntranslatableRegexError(r"write \& for an ampersand after &&")
             if self.take(r"\["):
                 members.append(self._class())
                 nested += 1
@@ -222,7 +236,8 @@ class _Translator:
                 members.append(self._named_class() or self._range())
         # Releases of Java disagree about these.
         if not members or (not is_first and 0 < nested < len(members)):
-            raise JavaRegexError("a character class needs characters, and after && either characters or classes")
+            error = UntranslatableRegexError if self.peek(".") else JavaRegexError
+            raise error("a character class needs characters, and after && either characters or classes")
         return "|".join(members)
 
     def _range(self) -> str:
@@ -238,9 +253,10 @@ class _Translator:
             name = found[2] or found[3] or ""
             category = re.fullmatch(_CATEGORY, name)
             if category is None and name not in _POSIX:
-                raise JavaRegexError(f"{found[0]} is not supported, only POSIX classes and general categories are")
+                error = UntranslatableRegexError if re.fullmatch(_OTHER_PROPERTY, name) else JavaRegexError
+                raise error(f"{found[0]} is not supported, only POSIX classes and general categories are")
             if "i" in self._flags and (category[1] if category else name) in ("Lower", "Upper", "Lu", "Ll", "Lt"):
-                raise JavaRegexError(f"{found[0]} with the flag i depends on the release of Java")
+                raise UntranslatableRegexError(f"{found[0]} with the flag i depends on the release of Java")
             ranges = _category(category[1]) if category else _POSIX[name]
         else:
             return None
@@ -250,7 +266,8 @@ class _Translator:
         if found := self.take(_CODE_POINT):
             code = int(found[found.lastindex or 0], 8 if found[1] else 16)
             if code > sys.maxunicode or 0xD800 <= code <= 0xDFFF:
-                raise JavaRegexError(rf"{found[0]} is not a character: write \x{{…}} with its code point")
+                error = JavaRegexError if code > sys.maxunicode else UntranslatableRegexError
+                raise error(rf"{found[0]} is not a character: write \x{{…}} with its code point")
             return chr(code)
         if found := self.take(r"\\([tnrfae])"):
             return _CONTROLS[found[1]]
@@ -259,4 +276,5 @@ class _Translator:
         if found := self.take(r"\\([^a-zA-Z0-9])|([^\\])"):
             return found[1] or found[2]
         rest = self._pattern[self._position : self._position + 2]
-        raise JavaRegexError(f"{rest} is not supported here" if len(rest) == 2 else "the pattern ends too early")
+        error = UntranslatableRegexError if self.peek(r"\\(?:[bBGRX1-9]|N\{|c.)") else JavaRegexError
+        raise error(f"{rest} is not supported here" if len(rest) == 2 else "the pattern ends too early")

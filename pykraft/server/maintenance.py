@@ -124,5 +124,5 @@ def _elect_unclean(ctx: OperationContext) -> ControllerResult[bool]:
     return elect_unclean_leaders(ctx)
 
 
-def _sweep_tokens(ctx: OperationContext) -> ControllerResult[None]:
+def _sweep_tokens(ctx: OperationContext) -> ControllerResult[bool]:
     return sweep_expired_tokens(ctx)

@@ -101,7 +101,7 @@ class Quorum(Protocol):
     ) -> None:
         """Add, remove or update a voter. Raises ApiError."""
 
-    async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
+    async def upgrade_kraft_version(self, writer: MetadataWriter, *, validate_only: bool = False) -> None:
         """Upgrade to kraft.version 1, which stores the voters in the log. Raises ApiError."""
 
 

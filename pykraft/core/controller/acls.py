@@ -10,16 +10,10 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from pykraft.core.controller.acl_filters import ANY, AclFilter, AclMatches, candidate_acls
-from pykraft.core.controller.authorizer import (
-    CLUSTER_NAME,
-    AclOperation,
-    AclPermission,
-    AclResourceType,
-    PatternType,
-    address_range,
-)
+from pykraft.core.controller.address_ranges import address_range
+from pykraft.core.controller.authorizer import CLUSTER_NAME, AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.core.controller.configs.controller_config import ControllerConfig
-from pykraft.core.controller.errors import ApiError, check_record_limit
+from pykraft.core.controller.errors import RECORDS_PER_USER_OPERATION_MAX, ApiError, check_record_limit
 from pykraft.core.controller.result import ControllerResult, OperationContext
 from pykraft.core.controller.time_slices import (
     ENTRY_RESPONSE_US,
@@ -155,7 +149,8 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
     """Delete the ACLs that the filters match (v0 to v3). An ACL that two filters match is in both results.
 
     ACLs that are created while a large request is being matched are kept. Raises ApiError: SECURITY_DISABLED without an
-    authorizer, POLICY_VIOLATION for too many records or more than MATCHES_MAX matches.
+    authorizer, POLICY_VIOLATION for more than MATCHES_MAX matches and, before 4.0, for too many records, which
+    later get INVALID_REQUEST.
     """
     _check_authorizer(ctx.config)
     operation_max = _operation_max(ctx)
@@ -178,6 +173,10 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
             matches.compare(keyed)
         matches.check(acl_filter for acl_filter, _ in filters)
         deleted_ids = [acl_id for acl_id in matches.ids() if acl_id in time_slice.ctx.image.acls]
+        limit = RECORDS_PER_USER_OPERATION_MAX
+        if len(deleted_ids) > limit and ctx.config.release.refuses_many_acl_deletions_as_invalid:
+            reason = f"Cannot remove more than {limit} acls in a single delete operation."
+            raise ApiError(ErrorCode.INVALID_REQUEST, reason)
         check_record_limit(deleted_ids)
         time_slice.write([ApiMessageAndVersion(RemoveAccessControlEntryRecord(id=acl_id), 0) for acl_id in deleted_ids])
         response = DeleteAclsResponseData()

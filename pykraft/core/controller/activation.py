@@ -1,7 +1,7 @@
 """The first records of a new leader, and the NoOpRecord of an idle leader.
 
 Source: ActivationRecordsGenerator.java, QuorumController.maybeScheduleNextWriteNoOpRecord (Kafka 3.9), their
-predecessors in 3.4 to 3.6, and the first bytes that 4.0 and 4.1 controllers write.
+predecessors in 3.4 to 3.6, and their successors up to 4.4.
 """
 
 from __future__ import annotations
@@ -145,11 +145,13 @@ def _check_release(ctx: OperationContext) -> None:
 
 
 def _inferred_migration_state(image: MetadataImage) -> ZkMigrationState:
-    """Return the log's migration state, inferring it for a log that Kafka 3.4 wrote.
+    """Return the log's migration state, inferring it where the state reads NONE beside a ZooKeeper-mode broker.
 
-    3.4 records no state before its copy begins, and none in snapshots, so the state reads NONE. Only such a log has
-    both NONE and a registered ZooKeeper-mode broker. The migration driver later checks the result against /migration.
+    Kafka 4 writes no state into snapshots. 3.4 writes none there either, and none before its copy begins. The migration
+    driver later checks the result against /migration.
     """
+    if image.has_finalized_migration:
+        return ZkMigrationState.POST_MIGRATION
     state = image.stable_zk_migration_state
     if state is not ZkMigrationState.NONE or not any(each.is_migrating_zk_broker for each in image.brokers.values()):
         return state
@@ -172,16 +174,22 @@ def _is_to_be_finalized(ctx: OperationContext, image: MetadataImage, state: ZkMi
     finalizes = state is ZkMigrationState.MIGRATION and version.is_migration_supported and not ctx.migration_enabled
     is_forced = is_enabled(ctx.config.properties.get(FINALIZE_FORCE, ""))
     if finalizes and not is_forced and not ctx.config.differences.as_kafka(Difference.EARLY_FINALIZATION):
-        _require_no_zk_broker(image)
+        _require_no_zk_broker(image, ctx.config.release)
     return finalizes
 
 
-def _require_no_zk_broker(image: MetadataImage) -> None:
+def _require_no_zk_broker(image: MetadataImage, release: Release) -> None:
     """Raise EarlyFinalizationError if a broker is still registered in ZooKeeper mode.
 
     Kafka lacks this check, but finalizing cannot be undone, and such a broker would get no more metadata.
     """
     zk_brokers = [str(id_) for id_, broker in sorted(image.brokers.items()) if broker.is_migrating_zk_broker]
+    if zk_brokers and not release.has_zookeeper:
+        raise EarlyFinalizationError(
+            f"broker {', '.join(zk_brokers)} is registered in ZooKeeper mode, and the log does not show that its"
+            f" migration was finalized. Release {release} cannot migrate: finish the migration with --release 3.9. If"
+            f" Kafka 4 has already run on this log, it was finalized: then set {FINALIZE_FORCE}=true"
+        )
     if zk_brokers:
         raise EarlyFinalizationError(
             "zookeeper.metadata.migration.enable is not true, which would finalize the migration for good, and broker"

@@ -387,7 +387,10 @@ def _check_broker(ctx: OperationContext, name: str) -> None:
     if node_id < 0:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Invalid negative broker ID.")
     is_registered = node_id in ctx.image.controllers and ctx.config.release.configures_registered_controllers
-    if node_id not in ctx.image.brokers and node_id not in ctx.controller_ids and not is_registered:
+    static_voters = (
+        {each.id for each in ctx.config.controller_quorum_voters} if ctx.kraft_version else ctx.controller_ids
+    )
+    if node_id not in ctx.image.brokers and node_id not in static_voters and not is_registered:
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"No node with id {node_id} found.")
 
 

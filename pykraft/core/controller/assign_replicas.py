@@ -23,8 +23,8 @@ def assign_replicas_to_dirs(
 ) -> ControllerResult[response_types.AssignReplicasToDirsResponseData]:
     """Handle AssignReplicasToDirs: record which log directory holds each of a broker's replicas.
 
-    A replica is removed from the ISR if its directory is not in the broker's registration. Unlike Kafka 4.1, this keeps
-    the partition's eligible leader replicas, which have all committed records regardless of their directory.
+    A replica is removed from the ISR if its directory is not in the broker's registration. Unlike Kafka 4.0 to 4.2,
+    this keeps the partition's eligible leader replicas, which have all committed records regardless of their directory.
 
     Raises ApiError UNSUPPORTED_VERSION, STALE_BROKER_EPOCH.
     """

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from enum import IntEnum
-from functools import lru_cache
-from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from ipaddress import IPv6Address
 from typing import Final
 
+from pykraft.core.controller.address_ranges import is_in_range
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.image.metadata_image import MetadataImage
@@ -78,7 +78,6 @@ NODE_PRINCIPAL: Final = "Node:pykraft"
 No client can authenticate as this principal, because authentication only yields `User:` principals.
 """
 WILDCARD_PRINCIPAL: Final = "User:*"
-CACHED_RANGES_MAX: Final = 1_000
 
 IMPLIED_BY: Final[Mapping[AclOperation, frozenset[int]]] = {
     AclOperation.DESCRIBE: frozenset(
@@ -180,7 +179,7 @@ class Authorizer:
             acl.permission_type
             for acl in acls
             if acl.principal in (principal, WILDCARD_PRINCIPAL)
-            and (acl.host in (host, WILDCARD) or (self._has_cidr_acls and is_in_range(host, acl.host)))
+            and (acl.host in (host, WILDCARD) or (self._has_cidr_acls and _is_in_range(host, acl)))
             and _covers(acl, operation)
         }
         return permissions == {AclPermission.ALLOW}
@@ -220,29 +219,19 @@ class Authorizer:
                 del lengths[len(acl.resource_name)]
 
 
+def _is_in_range(host: str, acl: Acl) -> bool:
+    """Whether a host is in an ACL's range of addresses.
+
+    Kafka can read a range that names a network interface only on a machine that has it. Such a DENY is enforced here,
+    and such an ALLOW is not.
+    """
+    return is_in_range(host, acl.host, any_interface=acl.permission_type == AclPermission.DENY)
+
+
 def _covers(acl: Acl, operation: AclOperation) -> bool:
     if acl.operation in (operation, AclOperation.ALL):
         return True
     return acl.permission_type == AclPermission.ALLOW and acl.operation in IMPLIED_BY.get(operation, ())
-
-
-@lru_cache(CACHED_RANGES_MAX)
-def address_range(text: str) -> IPv4Network | IPv6Network:
-    """Parse a CIDR range such as `10.0.0.0/8`. Host bits may be set. Raises ValueError."""
-    address, _, length = text.partition("/")
-    if not length.isdecimal():
-        raise ValueError(f"{text} has no prefix length")
-    return ip_network((ip_address(address), int(length)), strict=False)
-
-
-def is_in_range(host: str, text: str) -> bool:
-    """Return whether the IP address `host` is in the CIDR range `text`. False if either cannot be parsed."""
-    if "/" not in text:
-        return False
-    try:
-        return ip_address(host) in address_range(text)
-    except ValueError:
-        return False
 
 
 def host_text(host: str) -> str:

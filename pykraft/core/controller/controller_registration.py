@@ -29,7 +29,7 @@ from pykraft.protocol.uuids import Uuid
 def register_controller(
     ctx: OperationContext, request: ControllerRegistrationRequestData
 ) -> ControllerResult[ControllerRegistrationResponseData]:
-    """Record the features and the listeners of a controller.
+    """Record the features and the listeners of a controller. From 4.0 on, none counts as ready for a migration.
 
     Raises ApiError UNSUPPORTED_VERSION, INVALID_REGISTRATION.
     """
@@ -50,7 +50,7 @@ def register_controller(
     registration = ControllerRegistration(
         id=request.controller_id,
         incarnation_id=request.incarnation_id,
-        zk_migration_ready=request.zk_migration_ready,
+        zk_migration_ready=request.zk_migration_ready and ctx.config.release.has_zookeeper,
         listeners=tuple(Endpoint(e.name, e.host, e.port, e.security_protocol) for e in request.listeners),
         features=tuple(
             FeatureRange(f.name, f.min_supported_version, f.max_supported_version) for f in request.features

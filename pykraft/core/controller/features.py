@@ -1,7 +1,7 @@
 """UpdateFeatures: raise and lower the finalized levels of features.
 
 Sources: metadata/.../controller/FeatureControlManager.java and QuorumFeatures.java,
-server-common/.../common/{Features,KRaftVersion}.java (Kafka 3.9); answers of 4.0.2 and 4.1.2 controllers.
+server-common/.../common/{Features,KRaftVersion}.java (Kafka 3.9 to 4.4).
 """
 
 from __future__ import annotations
@@ -35,15 +35,16 @@ from pykraft.protocol.messages.update_features_request import UpdateFeaturesRequ
 from pykraft.protocol.messages.update_features_response import UpdatableFeatureResult, UpdateFeaturesResponseData
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.no_op_record import NoOpRecord
 
 ELR_METADATA_VERSION: Final = MetadataVersion.IBP_4_0_IV1
 """The first metadata.version that supports eligible.leader.replicas.version."""
 
 
 def upgrades_quorum(request: UpdateFeaturesRequestData, release: Release) -> bool:
-    """Whether a request, once it is accepted, moves the quorum to kraft.version 1."""
+    """Whether a request, if it is accepted and no dry run, moves the quorum to kraft.version 1."""
     updates = {update.feature: update.max_version_level for update in request.feature_updates}
-    return release.upgrades_running_quorums and not request.validate_only and updates.get(KRAFT_VERSION, 0) > 0
+    return release.upgrades_running_quorums and updates.get(KRAFT_VERSION, 0) > 0
 
 
 class UpgradeType(IntEnum):
@@ -81,7 +82,7 @@ def update_features(
                 reason = f"It depends on metadata.version {ELR_METADATA_VERSION.text} or later."
                 raise _refusal(name, level, reason)
         if name == KRAFT_VERSION and not release.records_kraft_version:
-            return []
+            return [ApiMessageAndVersion(NoOpRecord(), 0)] if updates[name].upgrade_type == UpgradeType.UPGRADE else []
         record = ApiMessageAndVersion(FeatureLevelRecord(name=name, feature_level=level), 0)
         return [*elr_safety_records(ctx.image, ctx.config), record] if name == ELR_VERSION and level > 0 else [record]
 
@@ -89,10 +90,7 @@ def update_features(
         refusals, records = yield from validated(time_slice, names, lambda ctx: partial(update, ctx))
         first = next(filter(None, refusals), None)
         if first is not None and release.updates_all_features_or_none:
-            raise ApiError(
-                first.code,
-                f"The update failed for all features since the following feature had an error: {first.message}",
-            )
+            raise refusal_of_all(first.code, first.message)
         if not request.validate_only:
             time_slice.write(records)
         response = UpdateFeaturesResponseData(error_message=None)
@@ -107,6 +105,11 @@ def update_features(
         return response
 
     return in_time_slices(ctx, work)
+
+
+def refusal_of_all(code: ErrorCode, reason: str) -> ApiError:
+    """Return the error of a request that changes nothing because one of its features is refused."""
+    return ApiError(code, f"The update failed for all features since the following feature had an error: {reason}")
 
 
 def _check(ctx: OperationContext, name: str, level: int, upgrade_type: int) -> None:
@@ -141,7 +144,7 @@ def _current(ctx: OperationContext, name: str) -> int:
         return ctx.image.metadata_version
     if name == KRAFT_VERSION and ctx.kraft_version:
         return ctx.kraft_version
-    return ctx.image.features.get(name, 0)
+    return ctx.config.release.finalized_levels(ctx.image.features).get(name, 0)
 
 
 def _reason_not_supported(ctx: OperationContext, name: str, level: int) -> str | None:
@@ -186,7 +189,10 @@ def _check_metadata_version(ctx: OperationContext, wanted: MetadataVersion, upgr
     elif changed:
         reason = "Refusing to perform the requested downgrade because it might delete metadata information."
     if reason is not None:
-        raise ApiError(ErrorCode.INVALID_UPDATE_VERSION, f"Invalid metadata.version {wanted.value}. {reason}")
+        subject = f"Invalid metadata.version {wanted.value}"
+        if changed and ctx.config.release.names_both_levels_of_refused_downgrade:
+            subject = f"Unsupported metadata.version downgrade from {current.value} to {wanted.value}"
+        raise ApiError(ErrorCode.INVALID_UPDATE_VERSION, f"{subject}. {reason}")
 
 
 def _refusal(name: str, level: int, reason: str) -> ApiError:

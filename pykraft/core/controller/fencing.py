@@ -81,6 +81,7 @@ def process_broker_heartbeat(
         fenced=states.next.is_fenced,
         metadata_offset=NEVER_REPORTED if forgets_offset else request.current_metadata_offset,
         shutdown_offset=ctx.next_offset + len(records) - 1 if shuts_down else None,
+        outlasts_fencing=ctx.config.release.keeps_sessions_of_fenced_brokers,
     )
     response = BrokerHeartbeatResponseData(
         is_caught_up=request.current_metadata_offset >= broker.registration_offset,
@@ -145,17 +146,22 @@ def renew_session(ctx: OperationContext, request: BrokerHeartbeatRequestData) ->
     Raises ApiError STALE_BROKER_EPOCH.
     """
     broker = broker_with_epoch(ctx.image, request.broker_id, request.broker_epoch)
-    return SessionRenewed(broker.id, broker.fenced, request.current_metadata_offset)
+    outlasts_fencing = ctx.config.release.keeps_sessions_of_fenced_brokers
+    return SessionRenewed(broker.id, broker.fenced, request.current_metadata_offset, outlasts_fencing=outlasts_fencing)
 
 
 def fence_stale_broker(ctx: OperationContext) -> ControllerResult[int | None]:
     """Fence the broker whose session expired first. The response is its id, or None if no session has expired.
 
-    Only one broker is fenced per call, so that the next call's leader elections see the result.
+    Only one broker is fenced per call, so that the next call's leader elections see the result. From 4.0 on, the
+    session of a fenced broker expires too, and the broker gets another fencing record, as in Kafka.
     """
     broker_id = ctx.heartbeats.find_stale_broker(ctx.monotonic_ms)
     if broker_id is None:
         return ControllerResult(None)
+    broker = ctx.image.brokers.get(broker_id)
+    if broker is not None and broker.fenced and ctx.config.release.keeps_sessions_of_fenced_brokers:
+        return ControllerResult(broker_id, fence_records(ctx, broker), session=SessionExpired(broker_id))
     broker = _broker_to_fence(ctx, broker_id)
     if broker is not None and (first_slice := leave_some(ctx, broker, fence_stale_broker)) is not None:
         return first_slice
@@ -170,6 +176,13 @@ def end_session(ctx: OperationContext, broker_id: int) -> ControllerResult[int |
     broker = _broker_to_fence(ctx, broker_id)
     records = [] if broker is None else fence_records(ctx, broker)
     return ControllerResult(broker_id, records, session=SessionExpired(broker_id))
+
+
+def free_broker_id(ctx: OperationContext, broker_id: int, epoch: int) -> ControllerResult[None]:
+    """End the session of a stopped incarnation if it is fenced, so that the next one can register without a wait."""
+    broker = ctx.image.brokers.get(broker_id)
+    is_over = broker is not None and broker.epoch == epoch and broker.fenced
+    return ControllerResult(None, session=SessionExpired(broker_id) if is_over else None)
 
 
 def _broker_to_fence(ctx: OperationContext, broker_id: int) -> BrokerRegistration | None:

@@ -1,6 +1,6 @@
 """Tracks the brokers' heartbeat sessions and metadata offsets, and defines the broker state machine.
 
-Source: metadata/.../controller/BrokerHeartbeatManager.java (Kafka 3.9).
+Source: metadata/.../controller/BrokerHeartbeatManager.java (Kafka 3.9), BrokerHeartbeatTracker.java (4.0).
 
 Sessions are kept in memory, not in the log or the image. An operation returns its session change, and the single writer
 applies it. A newly active controller starts with fresh sessions.
@@ -100,7 +100,7 @@ No row starts from SHUTDOWN_NOW, because a broker that was told to shut down cou
 """
 
 EXPIRY_TRANSITIONS: Final = {UNFENCED: FENCED, CONTROLLED_SHUTDOWN: FENCED}
-"""The transitions when a session expires. A fenced broker has no session."""
+"""The transitions when a session expires. A fenced broker, which has a session only from 4.0 on, stays fenced."""
 
 
 class IllegalBrokerTransitionError(Exception):
@@ -116,22 +116,28 @@ class StateChange(NamedTuple):
 
 
 class SessionStarted(NamedTuple):
-    """Starts a fresh session for a newly registered broker, without a reported offset or a pending shutdown."""
+    """Starts a fresh session for a newly registered broker, without a reported offset or a pending shutdown.
+
+    With `keeps_expiry`, the incarnation is the same, and a session that it has goes on even if it is fenced.
+    """
 
     broker_id: int
     fenced: bool
+    keeps_expiry: bool = False
 
 
 class SessionRenewed(NamedTuple):
     """A broker sent a heartbeat and has read the log up to `metadata_offset`. `fenced` is its new state.
 
     `shutdown_offset` is set during a controlled shutdown: the other brokers must reach it before this one may stop.
+    With `outlasts_fencing`, the session goes on although the broker is fenced.
     """
 
     broker_id: int
     fenced: bool
     metadata_offset: int
     shutdown_offset: int | None = None
+    outlasts_fencing: bool = False
 
 
 class SessionExpired(NamedTuple):
@@ -156,15 +162,16 @@ class BrokerSession(msgspec.Struct):
     last_contact_ms: int
     metadata_offset: int = NEVER_REPORTED
     controlled_shutdown_offset: int | None = None
+    fenced: bool = False
 
 
 class BrokerHeartbeatManager:
-    """Sessions of all registered brokers; those of unfenced ones expire `session_timeout_ms` after the last contact."""
+    """The sessions of all registered brokers. A running session expires `session_timeout_ms` after the last contact."""
 
     def __init__(self, session_timeout_ms: int) -> None:
         self._session_timeout_ms = session_timeout_ms
         self._sessions: dict[int, BrokerSession] = {}
-        # Unfenced brokers, the one with the oldest heartbeat first.
+        # The running sessions, the one with the oldest heartbeat first.
         self._tracked: OrderedDict[int, BrokerSession] = OrderedDict()
 
     def activate(self, image: MetadataImage, monotonic_ms: int) -> None:
@@ -177,6 +184,9 @@ class BrokerHeartbeatManager:
     def apply(self, change: SessionChange, monotonic_ms: int) -> None:
         """Apply the session change that an operation has returned."""
         match change:
+            case SessionStarted(broker_id, keeps_expiry=True) if broker_id in self._tracked:
+                session = self._tracked[broker_id]
+                session.metadata_offset, session.controlled_shutdown_offset = NEVER_REPORTED, None
             case SessionStarted(broker_id, fenced):
                 self._remove(broker_id)
                 self._renew(SessionRenewed(broker_id, fenced, NEVER_REPORTED), monotonic_ms)
@@ -191,19 +201,22 @@ class BrokerHeartbeatManager:
         session = self._sessions.setdefault(renewal.broker_id, BrokerSession(monotonic_ms))
         session.last_contact_ms = monotonic_ms
         session.metadata_offset = renewal.metadata_offset
-        if renewal.fenced:
+        session.fenced = renewal.fenced
+        if renewal.fenced and not renewal.outlasts_fencing:
             self._fence(renewal.broker_id)
             return
         self._tracked[renewal.broker_id] = session
         self._tracked.move_to_end(renewal.broker_id)
-        if session.controlled_shutdown_offset is None:  # The first offset counts.
+        if renewal.fenced:
+            session.controlled_shutdown_offset = None
+        elif session.controlled_shutdown_offset is None:  # The first offset counts.
             session.controlled_shutdown_offset = renewal.shutdown_offset
 
     def _fence(self, broker_id: int) -> None:
         """Stop tracking the session expiry of a fenced broker, and end its controlled shutdown, if any."""
         session = self._tracked.pop(broker_id, None)
         if session is not None:
-            session.controlled_shutdown_offset = None
+            session.fenced, session.controlled_shutdown_offset = True, None
 
     def _remove(self, broker_id: int) -> None:
         self._sessions.pop(broker_id, None)
@@ -218,7 +231,7 @@ class BrokerHeartbeatManager:
         return self._sessions.get(broker_id)
 
     def has_valid_session(self, broker_id: int, monotonic_ms: int) -> bool:
-        """Whether the broker is unfenced and its session has not ended."""
+        """Whether the broker has a running session, which keeps other incarnations from registering."""
         session = self._tracked.get(broker_id)
         return session is not None and session.last_contact_ms + self._session_timeout_ms >= monotonic_ms
 
@@ -229,7 +242,7 @@ class BrokerHeartbeatManager:
         return self._sessions[broker_id].last_contact_ms + self._session_timeout_ms < monotonic_ms
 
     def next_expiry_ms(self) -> int | None:
-        """Return the monotonic time at which the next broker session expires, or None if no broker is unfenced."""
+        """Return the monotonic time at which the next broker session expires, or None if no session runs."""
         for session in self._tracked.values():
             return session.last_contact_ms + self._session_timeout_ms + 1
         return None
@@ -242,9 +255,8 @@ class BrokerHeartbeatManager:
 
     def lowest_active_offset(self) -> int | None:
         """The least metadata offset reported by an unfenced broker that is not shutting down, None without any."""
-        return min(
-            (s.metadata_offset for s in self._tracked.values() if s.controlled_shutdown_offset is None), default=None
-        )
+        active = (s for s in self._tracked.values() if not s.fenced and s.controlled_shutdown_offset is None)
+        return min((session.metadata_offset for session in active), default=None)
 
     def current_state(self, broker: BrokerRegistration) -> BrokerControlState:
         if broker.fenced:

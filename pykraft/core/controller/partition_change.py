@@ -138,6 +138,15 @@ class PartitionChangeBuilder:
             return self._default_election
         return self._election_of(topic)
 
+    def inputs_of(self, topic: TopicImage) -> Hashable:
+        """Return a value that is equal for topics whose partitions, if in the same state, change in the same way.
+
+        Topics without configs differ only in the replica count of partition 0, which caps min.insync.replicas.
+        """
+        if self._image.topic_configs(topic.name):
+            return topic.id
+        return len(topic.partitions[0].replicas) if self._elr_enabled else None
+
     def _election_of(self, topic: str) -> Election:
         unclean = self._release.elects_unclean_leaders and unclean_leader_election_enabled(
             self._image, self._ctx.config, topic
@@ -278,6 +287,7 @@ class PartitionChangeBuilder:
         election: Election,
     ) -> int:
         if self._elr_enabled and not candidates and len(partition.last_known_elr) == 1:
+            # Kafka 4.0 elects the last known leader even while it is fenced (KAFKA-19522), which is not emulated.
             last = partition.last_known_elr[0]
             if last in replicas and self._is_acceptable(partition, last):
                 return last
@@ -405,7 +415,10 @@ def partitions_with_isr_member(
 def partitions_with_elr_member(
     image: MetadataImage, broker_id: int
 ) -> Iterator[tuple[TopicImage, int, PartitionRegistration]]:
-    """Yield the partitions whose eligible leader replicas (ELR) include the broker, in a fixed order."""
+    """Yield the partitions whose eligible leader replicas (ELR) include the broker, in a fixed order.
+
+    Kafka's index also keeps the partitions whose ELR a ClearElrRecord has emptied, and can so change one twice.
+    """
     for topic_id, number in sorted(image.with_elr):
         topic = image.topics_by_id[topic_id]
         if broker_id in topic.partitions[number].elr:
@@ -440,12 +453,12 @@ def leader_and_isr_updates(
         can_lead |= {add}
     builder = PartitionChangeBuilder(ctx, can_lead)
     records: list[ApiMessageAndVersion] = []
-    # Many partitions have the same replicas in the same state, and with the same configs change alike.
-    templates: defaultdict[Uuid | None, dict[Hashable, ApiMessageAndVersion]] = defaultdict(dict)
+    # Many partitions have the same replicas in the same state, and change alike if their topics agree.
+    templates: defaultdict[Hashable, dict[Hashable, ApiMessageAndVersion]] = defaultdict(dict)
     known, last_topic = templates[None], None
     for topic, number, partition in partitions:
         if topic is not last_topic:
-            known, last_topic = templates[topic.id if ctx.image.topic_configs(topic.name) else None], topic
+            known, last_topic = templates[builder.inputs_of(topic)], topic
         state = _WITHOUT_EPOCHS(partition)
         template = known.get(state)
         if template is not None:

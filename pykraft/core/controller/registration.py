@@ -50,8 +50,8 @@ def register_broker(
     without a fencing record. It is also removed from the eligible leader replicas, unless it proves a clean shutdown by
     sending its previous broker epoch.
 
-    Not emulated: Kafka 4.0 and later reserve a fenced broker's id until its last session ends, 9 s after a clean
-    shutdown. Here a new incarnation may register at once, as in 3.9.
+    A new incarnation must wait until the previous one's session has ended. Up to 3.9, fencing ends a session. From 4.0
+    on, a session lasts for the session timeout after the last heartbeat, even after a clean shutdown.
 
     Raises ApiError: INCONSISTENT_CLUSTER_ID, DUPLICATE_BROKER_REGISTRATION, BROKER_ID_NOT_REGISTERED,
     INVALID_REGISTRATION, UNSUPPORTED_VERSION.
@@ -93,7 +93,8 @@ def register_broker(
     atomic = not records
     records.append(ApiMessageAndVersion(record, ctx.image.metadata_version.register_broker_record_version))
     response = BrokerRegistrationResponseData(broker_epoch=record.broker_epoch)
-    return ControllerResult(response, records, atomic, session=SessionStarted(broker_id, record.fenced))
+    keeps_expiry = same_incarnation and release.keeps_sessions_of_fenced_brokers
+    return ControllerResult(response, records, atomic, session=SessionStarted(broker_id, record.fenced, keeps_expiry))
 
 
 def _shutdown_records(ctx: OperationContext, broker_id: int, *, is_clean: bool) -> list[ApiMessageAndVersion]:
@@ -179,7 +180,7 @@ def _check_directories(ctx: OperationContext, request: BrokerRegistrationRequest
 def _checked_features(ctx: OperationContext, request: BrokerRegistrationRequestData) -> list[BrokerFeature]:
     """Check that a broker supports the finalized feature levels, and return the features to register."""
     release = ctx.config.release
-    finalized = {FEATURE_NAME: MINIMUM_VERSION.value, **ctx.image.features}
+    finalized = {FEATURE_NAME: MINIMUM_VERSION.value, **release.finalized_levels(ctx.image.features)}
     if ctx.kraft_version and (_lists_dynamic_quorum(request) or not _accepts_static_quorum_broker(ctx, request)):
         finalized[KRAFT_VERSION] = ctx.kraft_version
     listed = list(request.features)

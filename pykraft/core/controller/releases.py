@@ -4,8 +4,8 @@ Every such difference is a property of `Release`, except for two kinds of facts:
 enables is in `pykraft.core.image.metadata_version`, and in which releases a config exists is part of its definition, in
 `pykraft.core.controller.configs`. docs/internals/adding-a-release.md lists what a new release needs.
 
-Sources: responses of the released controllers 3.4.1, 3.5.2, 3.6.2, 3.7.2, 3.8.1, 3.9.1, 4.0.2, 4.1.2, 4.2.2, 4.3.2 and
-4.4.0, and the classes that each property names.
+A release stands for one patch release: 3.4.1, 3.5.2, 3.6.2, 3.7.2, 3.8.1, 3.9.1, 4.0.2, 4.1.2, 4.2.2, 4.3.2 or 4.4.0.
+Each property names the class of Kafka's that has the rule.
 """
 
 from __future__ import annotations
@@ -133,6 +133,23 @@ class Release(NamedTuple):
         return self >= (4, 0)
 
     @property
+    def limits_fetch_sizes(self) -> bool:
+        """Whether the leader keeps to the MaxBytes of a Fetch, and a replica has settings for the size of its fetches.
+
+        Source: KafkaRaftClient.tryCompleteFetchRequest, QuorumConfig.java (KAFKA-19541).
+        """
+        return self >= (4, 3)
+
+    @property
+    def advertises_voter_address(self) -> bool:
+        """Whether a controller listener without a host is advertised with this node's entry in the static voters.
+
+        Earlier releases advertise the machine's name. Source: KafkaConfig.effectiveAdvertisedControllerListeners
+        (KAFKA-20380).
+        """
+        return self >= (4, 2)
+
+    @property
     def upgrades_running_quorums(self) -> bool:
         """Whether UpdateFeatures with kraft.version 1 moves the voters of the running quorum to the log.
 
@@ -154,9 +171,30 @@ class Release(NamedTuple):
     def records_kraft_version(self) -> bool:
         """Whether UpdateFeatures writes a FeatureLevelRecord for kraft.version, as for every other feature.
 
-        Later releases leave it to the quorum. Source: FeatureControlManager.updateFeatures.
+        Later releases leave the level to the quorum, and write a NoOpRecord. Source:
+        FeatureControlManager.updateFeature.
+        """
+        return self < (4, 1)
+
+    @property
+    def replays_kraft_version(self) -> bool:
+        """Whether a FeatureLevelRecord for kraft.version counts as a finalized level.
+
+        Later releases skip the record. Source: FeatureControlManager.replay, FeaturesDelta.replay (KAFKA-18979).
         """
         return self < (4, 0)
+
+    @property
+    def names_both_levels_of_refused_downgrade(self) -> bool:
+        """Whether the message that refuses a downgrade of metadata.version names the current level too.
+
+        Source: FeatureControlManager.unsupportedMetadataDowngrade.
+        """
+        return self >= (4, 2)
+
+    def finalized_levels(self, recorded: Mapping[str, int]) -> dict[str, int]:
+        """Return those of the feature levels in a log's records that count as finalized in this release."""
+        return {name: level for name, level in recorded.items() if name != KRAFT_VERSION or self.replays_kraft_version}
 
     def knows_feature(self, name: str) -> bool:
         """Whether UpdateFeatures accepts this feature, if only at level 0.
@@ -249,6 +287,15 @@ class Release(NamedTuple):
     # -- brokers and partitions ----------------------------------------------------------------------------------
 
     @property
+    def keeps_sessions_of_fenced_brokers(self) -> bool:
+        """Whether every heartbeat renews a broker's session, also if the broker is fenced or has shut down.
+
+        No other incarnation can register before that session ends, and its end fences the broker once more. Source:
+        QuorumController.processBrokerHeartbeat, BrokerHeartbeatTracker.java.
+        """
+        return self >= (4, 0)
+
+    @property
     def forgets_offset_on_registration_change(self) -> bool:
         """Whether the metadata offset that a broker reported is forgotten when its registration changes.
 
@@ -301,6 +348,22 @@ class Release(NamedTuple):
         Earlier releases answer TOPIC_AUTHORIZATION_FAILED. Source: ControllerApis.createTopics.
         """
         return self >= (3, 9)
+
+    @property
+    def requires_delete_policy_for_tiering(self) -> bool:
+        """Whether a topic with remote.storage.enable=true needs cleanup.policy=delete.
+
+        Earlier releases only refuse `compact`. Source: LogConfig.validateRemoteStorageRequiresDeleteCleanupPolicy.
+        """
+        return self >= (4, 1)
+
+    @property
+    def allows_tiering_without_cleanup(self) -> bool:
+        """Whether a topic with remote.storage.enable=true may have an empty cleanup.policy.
+
+        Source: LogConfig.validateRemoteStorageRequiresDeleteCleanupPolicy.
+        """
+        return self != (4, 1)
 
     @property
     def has_client_metrics_configs(self) -> bool:
@@ -377,9 +440,9 @@ class Release(NamedTuple):
 
     @property
     def configures_registered_controllers(self) -> bool:
-        """Whether dynamic configs can be set for a registered controller that is not a voter.
+        """Whether dynamic configs can be set for a registered controller that is not in controller.quorum.voters.
 
-        Source: QuorumController.ConfigResourceExistenceChecker.
+        Source: QuorumController.ConfigResourceExistenceChecker (KAFKA-18928).
         """
         return self >= (4, 3)
 
@@ -416,6 +479,14 @@ class Release(NamedTuple):
     def has_two_phase_commit_acls(self) -> bool:
         """Whether ACLs may be about the operation TWO_PHASE_COMMIT (KIP-939). Source: AclOperation.java."""
         return self >= (4, 1)
+
+    @property
+    def refuses_many_acl_deletions_as_invalid(self) -> bool:
+        """Whether DeleteAcls fails with INVALID_REQUEST if it would write too many records.
+
+        Source: AclControlManager.deleteAcls (KAFKA-19411).
+        """
+        return self >= (4, 0)
 
     @property
     def has_cidr_acls(self) -> bool:

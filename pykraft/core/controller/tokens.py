@@ -7,6 +7,7 @@ metadata/.../metadata/DelegationTokenData.java.
 from __future__ import annotations
 
 import hmac
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -32,8 +33,8 @@ USER_TYPE: Final = "User"
 TIMESTAMP_MS_MAX: Final = (1 << 63) - 1
 ERROR_TIMESTAMP_MS: Final = -1
 """The value of the timestamps in a response that denies a delegation token request."""
-TOKENS_PER_SWEEP_MAX: Final = 10_000
-"""The maximum number of expired delegation tokens that one periodic sweep removes."""
+TOKENS_PER_SWEEP_MAX: Final = 1_000
+"""The maximum number of expired delegation tokens that one sweep removes, as in Kafka from 4.0 on."""
 _REQUESTER_VERSION_MIN: Final = 3
 """The first version of CreateDelegationToken that distinguishes owner and requester."""
 
@@ -143,15 +144,17 @@ def expire_delegation_token(
     return ControllerResult(response, [_moved(token, response.expiry_timestamp_ms)], atomic=True)
 
 
-def sweep_expired_tokens(ctx: OperationContext) -> ControllerResult[None]:
+def sweep_expired_tokens(ctx: OperationContext) -> ControllerResult[bool]:
     """Remove the tokens that have expired; runs every delegation.token.expiry.check.interval.ms.
 
-    Without delegation.token.secret.key tokens are switched off and none is removed.
+    The response is True if the sweep stopped at TOKENS_PER_SWEEP_MAX tokens and should be called again. Without
+    delegation.token.secret.key tokens are switched off and none is removed.
     """
     if not ctx.config.delegation_token_secret_key:
-        return ControllerResult(None)
-    expired = [token for token in ctx.image.delegation_tokens.values() if _is_expired(ctx, token)]
-    return ControllerResult(None, [_removal(token) for token in expired[:TOKENS_PER_SWEEP_MAX]])
+        return ControllerResult(False)
+    expired = (token for token in ctx.image.delegation_tokens.values() if _is_expired(ctx, token))
+    records = [_removal(token) for token in islice(expired, TOKENS_PER_SWEEP_MAX)]
+    return ControllerResult(len(records) == TOKENS_PER_SWEEP_MAX, records)
 
 
 def token_hmac(secret_key: str, token_id: str) -> bytes:

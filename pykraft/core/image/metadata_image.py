@@ -139,6 +139,23 @@ class MetadataImage(PartitionTallies):
         return self.zk_migration_state
 
     @property
+    def has_finalized_migration(self) -> bool:
+        """Whether the metadata shows that a migration from ZooKeeper was finalized.
+
+        Snapshots of Kafka 4 have no migration state, but keep a broker that was left in ZooKeeper mode. Only Kafka 3.4
+        has such a broker without a state during a migration. A later metadata.version rules that out, and so does a
+        broker of Kafka 4. Without a broker in ZooKeeper mode, such a snapshot shows no trace of the migration.
+        """
+        state, brokers = self.stable_zk_migration_state, self.brokers.values()
+        if state is not ZkMigrationState.NONE or not any(each.is_migrating_zk_broker for each in brokers):
+            return state is ZkMigrationState.POST_MIGRATION
+        return self.metadata_version > MetadataVersion.IBP_3_4_IV0 or any(
+            feature.name == FEATURE_NAME and feature.max_version >= MetadataVersion.IBP_4_0_IV3
+            for broker in brokers
+            for feature in broker.features
+        )
+
+    @property
     def is_blank(self) -> bool:
         """Whether there is no metadata at all, as in a new cluster."""
         return (

@@ -74,7 +74,7 @@ async def handle(context: RequestContext, request: ApiVersionsRequestData | None
 
 def _levels(services: Services, finalized: FinalizedFeatures) -> dict[str, int]:
     """Return the finalized feature levels, adding kraft.version, which comes from the quorum instead of a record."""
-    levels = dict(finalized.levels)
+    levels = services.config.release.finalized_levels(finalized.levels)
     if services.quorum.kraft_version > 0:
         levels[KRAFT_VERSION] = services.quorum.kraft_version
     return levels

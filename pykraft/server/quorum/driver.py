@@ -359,9 +359,9 @@ class QuorumDriver:
                 return bool(voters) and all(voter.replica_id != self.node_id for voter in voters)
         return self._nursery is not None and not self.is_voter
 
-    async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
+    async def upgrade_kraft_version(self, writer: MetadataWriter, *, validate_only: bool = False) -> None:
         """Upgrade to kraft.version 1, which stores the voter set in the log. Raises ApiError."""
-        await self._changes.upgrade(writer)
+        await self._changes.upgrade(writer, validate_only=validate_only)
 
     async def shut_down(self) -> None:
         """Reject the waiting requests before the node stops. A leader resigns, so that an election starts."""

@@ -168,8 +168,8 @@ class VoterChanges:
         """Record that the leader of this epoch has acknowledged this node's UpdateRaftVoter."""
         self._acknowledged_epoch = epoch
 
-    async def upgrade(self, writer: MetadataWriter) -> None:
-        """Upgrade to kraft.version 1, which stores the voter set in the log. Raises ApiError."""
+    async def upgrade(self, writer: MetadataWriter, *, validate_only: bool) -> None:
+        """Upgrade to kraft.version 1, which stores the voter set in the log, or only check that. Raises ApiError."""
         async with self._changing:
             quorum = self._quorum
             if quorum.kraft_version:
@@ -183,6 +183,8 @@ class VoterChanges:
                     f"Controller {', '.join(unknown)} has not reported support for kraft.version 1 yet. Every"
                     " voter needs release 4.1 or later, and reports it a few seconds after it starts.",
                 )
+            if validate_only:
+                return
             voters = VoterSet(known[node_id] for node_id in quorum.voters.ids)
             await self._record(voters.control_records(), writer)
         log.info("Upgraded to kraft.version %d: the voter set is now in the log.", quorum.kraft_version)

@@ -210,6 +210,7 @@ class Cluster(Quorum):
                 place.broker_id, alive, self._brokers, rules, rng
             )
             server_of(broker).state.read_controller = self._group.read_if_serving
+            server_of(broker).state.free_id = self._group.free_broker_id
             if log_dirs > 1:
                 clients.lifecycle.format_directories(log_dirs)
             self._state.history.external_broker_ids.add(place.broker_id)

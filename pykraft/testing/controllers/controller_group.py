@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
@@ -13,6 +14,7 @@ from pykraft.common import real_time
 from pykraft.common.host import require_host
 from pykraft.common.node_thread import NodeThread
 from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.fencing import free_broker_id
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
@@ -92,17 +94,24 @@ class ControllerGroup:
 
     def read_if_serving[T](self, function: Callable[[MetadataImage], T]) -> T | None:
         """Call a function with the committed image. Return None if no controller serves, or its commits are stalled."""
+        return self._call_if_serving(lambda node: node.writer.read(function))
 
-        async def read(node: Node) -> T | None:
+    def free_broker_id(self, broker_id: int, epoch: int) -> None:
+        """End the session of a stopped broker if it is fenced. Without a serving controller there is no session."""
+        operation = partial(free_broker_id, broker_id=broker_id, epoch=epoch)
+        self._call_if_serving(lambda node: node.writer.write(operation, name="freeBrokerId", runs_in_premigration=True))
+
+    def _call_if_serving[T](self, function: Callable[[Node], Awaitable[T]]) -> T | None:
+        async def call(node: Node) -> T | None:
             with trio.move_on_after(STALLED_READ_S):
-                return await node.writer.read(function)
+                return await function(node)
             return None
 
         if isinstance(threading.current_thread(), NodeThread):  # The condition of a `wait` runs in a controller.
             return None
         with suppress(ControllerEndedError, ApiError):
             if (thread := self.serving()) is not None:
-                return thread.call(read)
+                return thread.call(call)
         return None
 
     def _is_replaced(self, thread: ControllerThread, epoch: int) -> bool:

@@ -101,6 +101,7 @@ def simulated_brokers(
     for broker in started:  # With other directories, the broker's replicas would be offline.
         server_of(broker).lifecycle.take_directories(recorded.get(broker.broker_id, ()))
         server_of(broker).state.read_controller = group_of(controller).read_if_serving
+        server_of(broker).state.free_id = group_of(controller).free_broker_id
     if "heartbeat_interval_s" not in settings:
         interval_s_max = controller.broker_session_timeout_ms / 1000 / HEARTBEATS_IN_SESSION_MIN
         for broker in started:
@@ -153,11 +154,12 @@ def _end_sessions(controller: Handle, keys: Iterable[tuple[str, int]]) -> None:
     `keys` has (cluster id, broker id) pairs.
     """
     ids = [broker_id for _, broker_id in keys]
-    unfenced = controller.read(
-        lambda image: [each for each in ids if each in image.brokers and not image.brokers[each].fenced]
-    )
-    for each in unfenced:
-        controller.fence(each)
+    registered = controller.read(lambda image: [image.brokers[each] for each in ids if each in image.brokers])
+    for each in registered:
+        if each.fenced:
+            group_of(controller).free_broker_id(each.id, each.epoch)
+        else:
+            controller.fence(each.id)
 
 
 def _wait_until_unfenced(controller: Handle, brokers: Sequence[SimulatedBroker]) -> None:

@@ -175,7 +175,7 @@ class ServedQuorum:
     async def change_voters(self, request: object, writer: MetadataWriter) -> None:
         raise _no_changes()
 
-    async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
+    async def upgrade_kraft_version(self, writer: MetadataWriter, *, validate_only: bool = False) -> None:
         raise _no_changes()
 
     def _epoch_error(self, epoch: int) -> ErrorCode:

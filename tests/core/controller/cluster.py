@@ -157,10 +157,14 @@ class Cluster:
         return self.run(lambda ctx: process_broker_heartbeat(ctx, request))
 
     def expire(self, *broker_ids: int) -> None:
-        """Expire the sessions of `broker_ids` and fence those brokers. The other brokers keep sending heartbeats."""
+        """Expire the sessions of `broker_ids` and fence those brokers. The other brokers keep sending heartbeats.
+
+        From 4.0 on, a fenced broker counts as stopped, since its heartbeats would keep it from registering again.
+        """
         self.monotonic_ms += SESSION_MS + 1
         for broker in list(self.image.brokers.values()):
-            if broker.id not in broker_ids:
+            is_stopped = broker.fenced and self.config.release.keeps_sessions_of_fenced_brokers
+            if broker.id not in broker_ids and not is_stopped:
                 self.heartbeat(broker.id, fence=broker.fenced)
         while self.run(fence_stale_broker) is not None:
             pass

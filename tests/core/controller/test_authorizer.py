@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pykraft.config.errors import ConfigError
+from pykraft.core.controller.address_ranges import is_in_range
 from pykraft.core.controller.alter_configs import alter_configs, incremental_alter_configs
 from pykraft.core.controller.authorizer import (
     CLUSTER_NAME,
@@ -19,7 +20,6 @@ from pykraft.core.controller.authorizer import (
     Authorizer,
     PatternType,
     host_text,
-    is_in_range,
 )
 from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
 from pykraft.core.controller.describe_cluster import describe_cluster

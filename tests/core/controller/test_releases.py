@@ -56,9 +56,13 @@ has_mutation_quotas                        -  yes  yes  yes  yes  yes  yes  yes 
 has_dynamic_quorums                        -    -    -    -    -  yes  yes  yes  yes  yes  yes
 rejects_non_voters                       yes  yes  yes  yes    -    -    -    -    -    -    -
 has_pre_votes                              -    -    -    -    -    -  yes  yes  yes  yes  yes
+limits_fetch_sizes                         -    -    -    -    -    -    -    -    -  yes  yes
+advertises_voter_address                   -    -    -    -    -    -    -    -  yes  yes  yes
 upgrades_running_quorums                   -    -    -    -    -    -    -  yes  yes  yes  yes
 updates_all_features_or_none               -    -    -    -    -    -  yes  yes  yes  yes  yes
-records_kraft_version                    yes  yes  yes  yes  yes  yes    -    -    -    -    -
+records_kraft_version                    yes  yes  yes  yes  yes  yes  yes    -    -    -    -
+replays_kraft_version                    yes  yes  yes  yes  yes  yes    -    -    -    -    -
+names_both_levels_of_refused_downgrade     -    -    -    -    -    -    -    -  yes  yes  yes
 treats_missing_features_as_level_0         -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 makes_kraft_brokers_wait_for_migration     -  yes  yes  yes  yes  yes  yes  yes  yes  yes  yes
 requires_inter_broker_listener             -    -    -    -    -  yes  yes  yes  yes  yes  yes
@@ -68,12 +72,15 @@ checks_features_without_level              -    -    -    -  yes  yes  yes  yes 
 keeps_state_of_same_incarnation            -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 keeps_epoch_of_same_incarnation            -    -    -    -    -  yes  yes  yes  yes  yes  yes
 detects_unclean_shutdowns                  -    -    -    -    -    -  yes  yes  yes  yes  yes
+keeps_sessions_of_fenced_brokers           -    -    -    -    -    -  yes  yes  yes  yes  yes
 forgets_offset_on_registration_change      -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 elects_unclean_leaders                     -    -    -    -    -  yes  yes  yes  yes  yes  yes
 keeps_epoch_when_last_isr_member_stays     -    -    -    -  yes  yes  yes  yes  yes  yes  yes
 completes_reassignment_with_all_in_sync    -    -    -    -  yes  yes  yes  yes  yes    -    -
 completes_smaller_set_with_all_in_sync     -    -    -    -  yes  yes  yes  yes  yes  yes  yes
 refuses_own_topic_as_invalid               -    -    -    -    -  yes  yes  yes  yes  yes  yes
+requires_delete_policy_for_tiering         -    -    -    -    -    -    -  yes  yes  yes  yes
+allows_tiering_without_cleanup           yes  yes  yes  yes  yes  yes  yes    -  yes  yes  yes
 has_client_metrics_configs                 -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 has_typed_client_metrics                   -    -    -    -    -    -  yes  yes  yes  yes  yes
 shows_defaults_of_client_metrics           -    -    -    -    -    -    -  yes  yes  yes  yes
@@ -90,6 +97,7 @@ counts_additional_partitions               -    -    -    -    -    -    -    - 
 alters_own_loggers                         -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 requires_finite_quotas                     -    -    -    -    -    -    -    -    -  yes  yes
 has_two_phase_commit_acls                  -    -    -    -    -    -    -  yes  yes  yes  yes
+refuses_many_acl_deletions_as_invalid      -    -    -    -    -    -  yes  yes  yes  yes  yes
 has_cidr_acls                              -    -    -    -    -    -    -    -    -    -  yes
 removes_expired_tokens_on_request          -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 has_new_group_coordinator                  -    -    -    -    -    -  yes  yes  yes  yes  yes
@@ -349,8 +357,6 @@ def updates(*levels: tuple[str, int]) -> UpdateFeaturesRequestData:
 def test_updating_kraft_version_upgrades_the_quorum_from_4_1_on(release: str, moves: bool) -> None:
     wanted, stood_for = updates((KRAFT_VERSION, 1)), Release.from_text(release)
     assert upgrades_quorum(wanted, stood_for) is moves
-    wanted.validate_only = True
-    assert not upgrades_quorum(wanted, stood_for)
     assert not upgrades_quorum(updates((KRAFT_VERSION, 0), (GROUP_VERSION, 1)), stood_for)
 
 
@@ -379,7 +385,11 @@ def test_release_4_0_applies_all_feature_updates_or_none() -> None:
     }
     result = update_features(cluster.ctx(), request, 2)
     assert (result.response.error_code, result.response.results, result.atomic) == (0, [], True)
-    assert [record.message for record in result.records] == [level(25), level(2, TRANSACTION_VERSION)]
+    assert [record.message for record in result.records] == [
+        level(0, KRAFT_VERSION),
+        level(25),
+        level(2, TRANSACTION_VERSION),
+    ]
     not_known = ("share.version", "eligible.leader.replicas.version")
     for refused in ((FEATURE_NAME, 26), ("no.such", 0), *((name, 1) for name in not_known)):
         with pytest.raises(ApiError, match="The update failed for all features") as failed:

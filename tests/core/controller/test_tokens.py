@@ -259,8 +259,10 @@ def test_expired_tokens_are_swept(cluster: Cluster) -> None:
     assert sweep_expired_tokens(off).records == []
 
 
-def test_at_most_10_000_expired_tokens_are_removed_in_one_operation(cluster: Cluster) -> None:
+def test_a_sweep_removes_at_most_1000_expired_tokens_and_asks_to_be_repeated(cluster: Cluster) -> None:
     create(cluster)
     token = only_token(cluster)
     cluster.image.delegation_tokens |= {f"{number}": token for number in range(20_000)}
-    assert len(sweep_expired_tokens(replace(cluster.ctx(), now_ms=NOW_MS * 2)).records) == 10_000
+    result = sweep_expired_tokens(replace(cluster.ctx(), now_ms=NOW_MS * 2))
+    assert (len(result.records), result.response) == (1_000, True)
+    assert not sweep_expired_tokens(cluster.ctx()).response

@@ -20,7 +20,6 @@ from pykraft.core.image.metadata_version import ELR_VERSION, FEATURE_NAME, Metad
 from pykraft.protocol.jsonconv import to_json
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import ApiMessageAndVersion
-from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
@@ -45,7 +44,6 @@ class BothSides:
         self.image = MetadataImage()
         self.heartbeats = BrokerHeartbeatManager(SESSION_MS)
         self.monotonic_ms = 1_000_000_000
-        self.heard_ms: dict[tuple[int, int], int] = {}
         self.history: list[str] = []
         self.had_elr: set[Uuid] = set()
         levels = {FEATURE_NAME: level}
@@ -132,13 +130,6 @@ class BothSides:
             kept.append(record)
         return kept
 
-    def _is_redundant(self, records: list[ApiMessageAndVersion]) -> bool:
-        """Return whether Kafka 4 fences an already fenced broker at the end of its session, which
-        pykraft does not do.
-        """
-        last = records[-1].message if records else None
-        return isinstance(last, BrokerRegistrationChangeRecord) and self.image.brokers[last.broker_id].fenced
-
     def _require(self, holds: bool, theirs: Answer, ours: Any) -> None:
         if not holds:
             recent = "\n".join(self.history[-12:])
@@ -162,17 +153,13 @@ class BothSides:
         until_ms = self.monotonic_ms + ms
         while True:
             expiry_ms = self.heartbeats.next_expiry_ms()
-            expiries_ms = [
-                at + SESSION_MS + 1 for at in self.heard_ms.values() if at + SESSION_MS + 1 > self.monotonic_ms
-            ]
-            step_ms = min([until_ms, *expiries_ms, *([] if expiry_ms is None else [expiry_ms])])
+            step_ms = until_ms if expiry_ms is None else min(until_ms, expiry_ms)
             self.oracle.do("advance", ms=step_ms - self.monotonic_ms)
             self.monotonic_ms = step_ms
             while True:
                 theirs = self.oracle.do("fence")
-                if self._is_redundant(theirs.records):
-                    self.apply(theirs.records)
-                    continue
+                if theirs.more and not theirs.records:
+                    continue  # Kafka also has sessions for outdated broker epochs, whose end changes nothing.
                 fenced = self.run(f"fence at {step_ms}", theirs, fence_stale_broker, whole=False)
                 if not theirs.more and fenced is None:
                     break

@@ -14,7 +14,7 @@ from pykraft.core.image.metadata_version import ELR_VERSION, FEATURE_NAME
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener
 from pykraft.protocol.uuids import random_uuid
-from tests.core.controller.cluster import CLUSTER_ID, SESSION_MS, directory_of
+from tests.core.controller.cluster import CLUSTER_ID, directory_of
 from tests.support.profile import chosen
 from tests.with_kafka.oracle.both_sides import BothSides
 from tests.with_kafka.oracle.replication_oracle import ReplicationOracle
@@ -74,19 +74,13 @@ def test_broker_registrations_are_accepted_and_rejected_as_by_kafka(version: str
         for _ in range(REGISTRATIONS):
             api_version = rng.choice(API_VERSIONS)
             request = _without_what_it_has_not(_registration(rng, sides), api_version)
-            before = sides.image.brokers.get(request.broker_id)
-            if sides.is_4 and before is not None and before.fenced:
-                # 4.x keeps the id of a fenced broker for a session after its last heartbeat, pykraft does not.
-                sides.tick(SESSION_MS + 1)
             if sides.ask(request, api_version, register_broker) is None:
                 continue
             accepted += 1
             broker = sides.image.brokers[request.broker_id]
-            # One of the same incarnation renews the session here, and up to 3.9; in 4.x only heartbeats do.
-            if rng.random() < 0.7 or not broker.fenced:
+            if rng.random() < 0.7:
                 heartbeat = BrokerHeartbeatRequestData(
                     broker_id=broker.id, broker_epoch=broker.epoch, current_metadata_offset=sides.image.offset
                 )
                 sides.ask(heartbeat, 1, process_broker_heartbeat)
-                sides.heard_ms[broker.id, broker.epoch] = sides.monotonic_ms
         assert REGISTRATIONS / 10 < accepted < REGISTRATIONS * 3 / 4

@@ -21,7 +21,7 @@ from pykraft.conformance.controller.histories.generator.configs import MIN_ISR, 
 from pykraft.conformance.controller.histories.generator.history import History, Resources
 from pykraft.conformance.controller.histories.generator.openings import OPENINGS
 from pykraft.conformance.controller.histories.generator.steps import REPLICATION, wander
-from pykraft.conformance.controller.histories.prediction import Rejection, operate
+from pykraft.conformance.controller.histories.prediction import operate
 from pykraft.core.controller.alter_configs import incremental_alter_configs
 from pykraft.core.controller.election import balance_partition_leaders, elect_unclean_leaders
 from pykraft.core.controller.features import UpgradeType, update_features
@@ -30,15 +30,19 @@ from pykraft.core.controller.unregister import unregister_broker
 from pykraft.core.image.metadata_version import ELR_VERSION, MetadataVersion
 from pykraft.core.image.model import TopicImage
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import (
+    alter_partition_reassignments_request,
     delete_topics_request,
     elect_leaders_request,
     incremental_alter_configs_request,
     update_features_request,
 )
-from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature
-from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
+from pykraft.protocol.messages.broker_registration_request import Feature
+from pykraft.protocol.messages.create_topics_request import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreateTopicsRequestData,
+)
 from pykraft.protocol.uuids import uuid_to_text
 from tests.core.controller.cluster import CLUSTER_ID, SESSION_MS
 from tests.support.profile import NIGHTLY
@@ -46,6 +50,7 @@ from tests.with_kafka.oracle.both_sides import BothSides
 from tests.with_kafka.oracle.replication_oracle import ReplicationOracle
 
 STEPS: Final = 1_000
+UNEVEN_TOPICS_MAX: Final = 6
 BROKERS: Final = (1, 2, 3, 4, 5)
 CASES: Final = (
     ("3.6.2", 14),
@@ -55,7 +60,7 @@ CASES: Final = (
     ("4.1.2", 27),
     ("4.1.2", 27),
     ("4.1.2", 16),
-    *((("4.4.0", 33),) if NIGHTLY else ()),
+    *((("4.4.0", 33), ("4.4.0", 33)) if NIGHTLY else ()),
 )
 """The (Kafka release, metadata.version level) pairs to test."""
 FREQUENT: Final = {
@@ -101,6 +106,7 @@ class Managers:
             self.unusual_heartbeat: 10,
             self.die_and_return: 4,
             self.wait: 3,
+            self.fail_between_uneven_topics: 3,
             self.elect_everywhere: 2,
             self.balance: 2,
             self.elect_unclean: 2,
@@ -117,9 +123,6 @@ class Managers:
 
     async def send(self, request: Any, version: int) -> Any:
         match request.API_KEY:
-            case ApiKey.BROKER_REGISTRATION if self.is_reserved(request):
-                # pykraft lets another incarnation of a fenced broker in at once, as 3.9 does.
-                return Rejection(ErrorCode.DUPLICATE_BROKER_REGISTRATION)
             case ApiKey.BROKER_REGISTRATION:
                 request.log_dirs.sort()  # After a failure, Kafka writes the other directories sorted.
             case ApiKey.UNREGISTER_BROKER:
@@ -135,17 +138,7 @@ class Managers:
                 return self.create_topics(request)
             case ApiKey.CREATE_PARTITIONS if request.validate_only:
                 return None  # QuorumController drops the records itself.
-        response = self.sides.ask(request, version, lambda ctx, sent: operate(ctx, sent, version))
-        if request.API_KEY == ApiKey.BROKER_HEARTBEAT:
-            self.sides.heard_ms[request.broker_id, request.broker_epoch] = self.sides.monotonic_ms
-        return response
-
-    def is_reserved(self, request: BrokerRegistrationRequestData) -> bool:
-        """Return whether Kafka 4.x still reserves the id for the session of another incarnation that is fenced."""
-        old = self.image.brokers.get(request.broker_id)
-        if not self.sides.is_4 or old is None or not old.fenced or old.incarnation_id == request.incarnation_id:
-            return False
-        return self.sides.heard_ms.get((old.id, old.epoch), 0) + SESSION_MS >= self.sides.monotonic_ms
+        return self.sides.ask(request, version, lambda ctx, sent: operate(ctx, sent, version))
 
     def create_topics(self, request: CreateTopicsRequestData) -> None:
         """Create each topic with its own request, since Kafka gives out the random ids in an arbitrary order."""
@@ -198,6 +191,22 @@ class Managers:
         await brokers.register(history, broker_id, is_clean=history.chance(0.6))
         await brokers.unfence(history, broker_id)
 
+    async def fail_between_uneven_topics(self, history: History) -> None:
+        """Fence a broker of two topics without configs, while partition 0 of one has fewer replicas than the rest."""
+        active = [each.id for each in history.brokers() if not each.fenced and not each.in_controlled_shutdown]
+        number = sum(name.startswith("uneven") for name in self.image.topics_by_name)
+        if len(active) < 2 or number == UNEVEN_TOPICS_MAX:
+            return
+        replicas = self.rng.sample(active, 2)
+        self.set_config(BROKER, "", MIN_ISR, "2")
+        for name in (f"uneven{number}", f"even{number}"):
+            assignments = [CreatableReplicaAssignment(partition, replicas) for partition in range(2)]
+            self.create_topics(CreateTopicsRequestData([CreatableTopic(name, -1, -1, assignments)]))
+        module = alter_partition_reassignments_request
+        shrunk = module.ReassignableTopic(f"uneven{number}", [module.ReassignablePartition(0, replicas[:1])])
+        await self.send(module.AlterPartitionReassignmentsRequestData(topics=[shrunk]), 0)
+        await brokers.heartbeat(history, replicas[1], want_fence=True)
+
     async def wait(self, history: History) -> None:
         for _ in range(self.rng.randint(1, 5)):
             self.sides.tick(self.rng.randint(1, SESSION_MS // 3))
@@ -220,7 +229,7 @@ class Managers:
         self.sides.run("elect unclean", theirs, elect_unclean_leaders, whole=False)
 
     async def alter_config(self, history: History) -> None:
-        rng, module, found = self.rng, incremental_alter_configs_request, history.some(history.topics(), 1)
+        rng, found = self.rng, history.some(history.topics(), 1)
         key = rng.choice([MIN_ISR, MIN_ISR, UNCLEAN if self.sides.has_directories else MIN_ISR])
         value = None
         if rng.random() < 0.7:
@@ -231,6 +240,10 @@ class Managers:
         if name.isdigit() and int(name) not in self.image.brokers:
             # Kafka checks that the broker exists outside of its managers.
             return
+        self.set_config(kind, name, key, value)
+
+    def set_config(self, kind: int, name: str, key: str, value: str | None) -> None:
+        module = incremental_alter_configs_request
         theirs = self.sides.oracle.do("config", type=kind, name=name, key=key, value=value)
         change = module.AlterableConfig(key, 1 if value is None else 0, value)
         request = module.IncrementalAlterConfigsRequestData(

@@ -5,12 +5,12 @@ Source: server/src/main/java/org/apache/kafka/server/metrics/ClientMetricsConfig
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Final
 
 from pykraft.common.java.numbers import parse_integer
 from pykraft.common.java.text import split, trim
+from pykraft.config.java_regex import JavaRegexError, UntranslatableRegexError, compile_java
 from pykraft.config.values import ConfigType, ConfigValue, ConfigValueError, no_empty_entries, parse_value
 from pykraft.core.controller.errors import ApiError
 from pykraft.core.controller.releases import Release
@@ -87,9 +87,9 @@ def _untyped(configs: Mapping[str, str]) -> dict[str, ConfigValue]:
 
 
 def _is_pattern(text: str) -> bool:
-    """Whether the text is a regular expression; Java's and Python's rules agree on all but rare constructs."""
+    """Whether the text is a regular expression of Java's. It is checked up to a construct that Python lacks."""
     try:
-        re.compile(text)
-    except re.error:
-        return False
+        compile_java(text)
+    except JavaRegexError as error:
+        return isinstance(error, UntranslatableRegexError)
     return True

@@ -86,6 +86,13 @@ def parse_host_counts(text: str) -> tuple[tuple[str, int], ...]:
     return tuple(counts.items())
 
 
+def _fetch_size(text: str) -> int:
+    size = parse_integer(text, 32)
+    if size < 1:
+        raise ConfigError("give at least 1 byte")
+    return size
+
+
 def _authorizer(name: str) -> str:
     if name not in ("", STANDARD_AUTHORIZER):
         raise ConfigError(f"this controller decides only as {STANDARD_AUTHORIZER} does: give that, or nothing")
@@ -108,6 +115,8 @@ _BY_KEY: Final[Mapping[str, Callable[[str], Any]]] = {
     "controller.quorum.auto.join.enable": parse_boolean,
     "controller.listener.names": parse_listener_names,
     "controller.quorum.bootstrap.servers": lambda text: ",".join(map(str, parse_servers(text))),
+    "controller.quorum.fetch.max.bytes": _fetch_size,
+    "controller.quorum.fetch.snapshot.max.bytes": _fetch_size,
     "controller.quorum.voters": parse_voters,
     "inter.broker.protocol.version": metadata_version_from_text,
     "listener.security.protocol.map": lambda text: tuple(parse_protocol_map(text).items()),
@@ -196,6 +205,11 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     controller_quorum_bootstrap_servers: str = _key("controller.quorum.bootstrap.servers")
     # Of release 4.2 and later.
     controller_quorum_auto_join_enable: bool = _key("controller.quorum.auto.join.enable", default=False)
+    # Kafka has these two from 4.3 on.
+    controller_quorum_fetch_max_bytes: int = _key("controller.quorum.fetch.max.bytes", default=1_048_576)
+    controller_quorum_fetch_snapshot_max_bytes: int = _key(
+        "controller.quorum.fetch.snapshot.max.bytes", default=1_048_576
+    )
     controller_quorum_election_timeout_ms: int = _key("controller.quorum.election.timeout.ms")
     controller_quorum_election_backoff_max_ms: int = _key("controller.quorum.election.backoff.max.ms")
     controller_quorum_fetch_timeout_ms: int = _key("controller.quorum.fetch.timeout.ms")

@@ -1,7 +1,6 @@
 """The configs of a GROUP resource (KIP-848, KIP-932, KIP-1071) and their checks, from Kafka 4.0 on.
 
-Source: group-coordinator/.../coordinator/group/GroupConfig.java, ConfigHelper.scala; checks of the classes of 4.0.2
-to 4.4.0. Left out: whether streams.assignor.name is one of group.streams.assignors.
+Source: group-coordinator/.../coordinator/group/GroupConfig.java, ConfigHelper.scala (Kafka 4.0 to 4.4).
 """
 
 from __future__ import annotations
@@ -98,6 +97,8 @@ def _session(kind: str, since: tuple[int, int] = (4, 0)) -> tuple[GroupConfigDef
     )
 
 
+_STICKY: Final = "sticky"
+"""The name of the only built-in task assignor of Streams groups."""
 _KINDS: Final = ("consumer", "share", "streams")
 _DEFINITIONS: Final = (
     *_session("consumer"),
@@ -159,7 +160,7 @@ _DEFINITIONS: Final = (
         is_internal=True,
     ),
     GroupConfigDefinition(
-        "streams.assignor.name", ConfigType.STRING, "sticky", _any, "group.streams.assignors", since=(4, 4)
+        "streams.assignor.name", ConfigType.STRING, _STICKY, _any, "group.streams.assignors", since=(4, 4)
     ),
     GroupConfigDefinition(
         "streams.num.warmup.replicas",
@@ -228,6 +229,8 @@ def check_group_configs(
     for name, value in values.items():
         if (bound := _broken_bound(release, definitions[name], value, static)) is not None:
             raise ApiError(ErrorCode.INVALID_CONFIG, f"{name} must be {bound}")
+    if "streams.assignor.name" in values:
+        _check_streams_assignor(str(values["streams.assignor.name"]), static)
 
     def time_ms(name: str) -> int:
         return parse_integer(trim(checked.get(name, static.get(f"group.{name}", definitions[name].default))), 32)
@@ -236,6 +239,19 @@ def check_group_configs(
         session, heartbeat = f"{kind}.session.timeout.ms", f"{kind}.heartbeat.interval.ms"
         if (session in checked or heartbeat in checked) and time_ms(session) <= time_ms(heartbeat):
             raise ApiError(ErrorCode.INVALID_CONFIG, f"{session} must be greater than {heartbeat}")
+
+
+def _check_streams_assignor(name: str, static: Mapping[str, str]) -> None:
+    """Raise ApiError INVALID_CONFIG unless group.streams.assignors has an assignor of this name.
+
+    Only a custom assignor's Java class knows its name, so any name is accepted if such a class is listed.
+    """
+    listed = {trim(each) for each in static.get("group.streams.assignors", _STICKY).split(",")}
+    if name != _STICKY and all(each == _STICKY or each.endswith(".StickyTaskAssignor") for each in listed):
+        raise ApiError(
+            ErrorCode.INVALID_CONFIG,
+            f"streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: [{_STICKY}].",
+        )
 
 
 def _is_valid(definition: GroupConfigDefinition, text: str) -> bool:

@@ -31,6 +31,7 @@ class TopicConfigRules:
         self, defaults: Mapping[str, str], *, remote_storage_system_enabled: bool, release: Release = DEFAULT_RELEASE
     ) -> None:
         """Parse `defaults`, which maps each topic config name to the value for topics without an override."""
+        self._release = release
         self._definitions = topic_configs(release)
         self._removed = set() if release.has_zookeeper else topic_configs(Release(3, 9)).keys() - self._definitions
         """The topic configs that Kafka 4.0 removed. As in Kafka, a topic that keeps one cannot be altered."""
@@ -71,7 +72,7 @@ class TopicConfigRules:
                 f"conflict topic config setting min.compaction.lag.ms ({shortest}) > max.compaction.lag.ms ({longest})"
             )
         if values["remote.storage.enable"]:
-            _check_remote_storage(values, system_enabled=self._remote_storage_system_enabled)
+            _check_remote_storage(self._release, values, system_enabled=self._remote_storage_system_enabled)
         elif is_true(existing.get("remote.storage.enable", "")) and not values.get(
             "remote.log.delete.on.disable", True
         ):
@@ -83,7 +84,7 @@ class TopicConfigRules:
             )
 
 
-def _check_remote_storage(values: Mapping[str, ConfigValue], *, system_enabled: bool) -> None:
+def _check_remote_storage(release: Release, values: Mapping[str, ConfigValue], *, system_enabled: bool) -> None:
     if not system_enabled:
         raise ConfigValueError(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log"
@@ -91,10 +92,15 @@ def _check_remote_storage(values: Mapping[str, ConfigValue], *, system_enabled: 
         )
     policies = values["cleanup.policy"]
     assert isinstance(policies, tuple)
-    if "compact" in policies:
-        raise ConfigValueError("Remote log storage is unsupported for the compacted topics")
+    if "compact" in policies or not (policies or release.allows_tiering_without_cleanup):
+        if not release.requires_delete_policy_for_tiering:
+            raise ConfigValueError("Remote log storage is unsupported for the compacted topics")
+        or_empty = " or cleanup.policy being an empty list." if release.allows_tiering_without_cleanup else ""
+        raise ConfigValueError(f"Remote log storage only supports topics with cleanup.policy=delete{or_empty}")
     _check_local_retention(values, "retention.bytes", has_limit=_number(values, "retention.bytes") > -1)
     _check_local_retention(values, "retention.ms", has_limit=_number(values, "retention.ms") != -1)
+    _check_copy_lag(values, "bytes")
+    _check_copy_lag(values, "ms")
     if not values.get("remote.log.copy.disable"):
         return
     for name in ("retention.bytes", "retention.ms"):
@@ -114,6 +120,17 @@ def _check_local_retention(values: Mapping[str, ConfigValue], name: str, *, has_
         raise invalid_value(f"local.{name}", local, f"Value must not be -1 as {name} value is set as {limit}.")
     if local > limit:
         raise invalid_value(f"local.{name}", local, f"Value must not be more than {name} property value: {limit}")
+
+
+def _check_copy_lag(values: Mapping[str, ConfigValue], unit: str) -> None:
+    """Check that segments are copied to remote storage before the local retention ends (Kafka 4.4)."""
+    name, retention = f"remote.copy.lag.{unit}", f"retention.{unit}"
+    if name not in values:
+        return
+    lag, local = _number(values, name), _number(values, f"local.{retention}")
+    effective = _number(values, retention) if local == DERIVED else local
+    if 0 <= effective < lag:
+        raise invalid_value(name, lag, f"Value must not exceed local.{retention} (effective value: {effective})")
 
 
 def _number(values: Mapping[str, ConfigValue], name: str) -> int:

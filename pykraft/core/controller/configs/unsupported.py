@@ -21,8 +21,9 @@ def drop_unsupported_configs(image: MetadataImage, release: Release) -> None:
     """Remove configs that the release does not know from a newly loaded image, and so from the next snapshot.
 
     Otherwise they would make every later config change of their resource fail validation. Broker configs are kept,
-    because any name is valid there.
+    because any name is valid there. A level of kraft.version that the release does not replay is removed too.
     """
+    image.features = release.finalized_levels(image.features)
     if not release.drops_unsupported_configs or not image.configs:
         return
     # A new cluster starts without loading these tables.

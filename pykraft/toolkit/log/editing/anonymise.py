@@ -16,7 +16,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from pykraft.config.errors import ConfigError
-from pykraft.core.controller.authorizer import WILDCARD, AclResourceType, PatternType, address_range, host_text
+from pykraft.core.controller.address_ranges import address_range
+from pykraft.core.controller.authorizer import WILDCARD, AclResourceType, PatternType, host_text
 from pykraft.core.controller.configs.client_metrics import check_client_metrics_configs
 from pykraft.core.controller.configs.controller_config import parse_host_counts
 from pykraft.core.controller.errors import ApiError
@@ -68,7 +69,7 @@ class Names:
         for message in messages:
             if isinstance(message, AccessControlEntryRecord):
                 with suppress(ValueError):
-                    ranges.append(address_range(message.host))
+                    ranges.append(address_range(message.host, any_interface=True))
                 if message.resource_type == AclResourceType.USER and message.pattern_type == PatternType.LITERAL:
                     message.resource_name = WILDCARD  # Users are numbered by their other mentions.
             self.rewrite(message)
@@ -119,7 +120,7 @@ class Names:
 
     def _host(self, host: str, *, as_address: bool = False) -> str:
         try:
-            pseudonym = self._ranges.pseudonym(address_range(host))
+            pseudonym = self._ranges.pseudonym(address_range(host, any_interface=True))
         except ValueError:
             number = self._number("host", host)
             pseudonym = self._ranges.address(host, number)
