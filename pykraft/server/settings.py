@@ -139,6 +139,7 @@ def settings_from_config(
         ((each.host, each.port) for each in config.controller_quorum_voters if each.id == config.node_id), None
     )
     host, port = listen or listeners.get(first) or as_voter or DEFAULT_LISTEN
+    is_advertised_as_voter = config.release.advertises_voter_address and host in ("", "0.0.0.0")
     directory = data_directory or properties.metadata_log_directory or DEFAULT_DATA
     if data_directory is None and any(each < " " or "\ud800" <= each < "\udc80" for each in str(directory)):
         key = properties.first_key("metadata.log.dir", "log.dirs", "log.dir")
@@ -147,7 +148,7 @@ def settings_from_config(
         data_directory=Path(directory),
         host=host,
         port=port,
-        advertised=advertised.get(first),
+        advertised=advertised.get(first) or (as_voter if is_advertised_as_voter else None),
         additional_listeners=tuple(
             AdditionalListener(name, *listeners[name], advertised.get(name)) for name in others if name in listeners
         ),

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from pykraft.core.raft.requests import FETCH_BYTES_MAX
 from pykraft.core.raft.voter_set import Endpoint, RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.errors import PykraftError
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
@@ -23,7 +24,7 @@ class QuorumConfig(msgspec.Struct, frozen=True):
 
     With `rejects_non_voters`, Vote, BeginQuorumEpoch and EndQuorumEpoch from non-voters get INCONSISTENT_VOTER_SET, as
     in Kafka 3.4 to 3.7; 3.8 accepts them. With `pre_votes`, as in Kafka since 4.0, a node holds a pre-vote before it
-    starts an epoch (KIP-996).
+    starts an epoch (KIP-996). With `limits_fetch_sizes`, as since 4.3, a leader keeps to the MaxBytes of a Fetch.
     """
 
     node_id: int
@@ -37,6 +38,9 @@ class QuorumConfig(msgspec.Struct, frozen=True):
     election_backoff_max_ms: int = 1000
     request_timeout_ms: int = 2000
     retry_backoff_ms: int = 20
+    fetch_max_bytes: int = FETCH_BYTES_MAX
+    fetch_snapshot_max_bytes: int = FETCH_BYTES_MAX
+    limits_fetch_sizes: bool = False
     rejects_non_voters: bool = False
     pre_votes: bool = False
     recorded: tuple[RecordedVoters, ...] = ()

@@ -96,6 +96,8 @@ LEADER_SEARCH_BACKOFF_MS: Final = 50
 """The backoff between fetches to a node that is not the leader. Kafka has none, and sends 60 to 120 per election."""
 ELECTION_BACKOFF_MS: Final = 200
 ELECTION_BACKOFF_DOUBLINGS_MAX: Final = 10
+FETCH_WITH_HIGH_WATERMARK: Final = 18
+"""The first version of Fetch in which a replica says which high watermark it knows (KIP-1166)."""
 LEADER_CHANGE: Final = 2
 _LEADER_CHANGE_VERSION: Final = 0
 
@@ -410,6 +412,12 @@ class RaftNode:
         self._elections_lost, self._snapshot = 0, None
         self._effects.append(events.LeaderChanged(leader_id, epoch))
 
+    def _learn_leader_endpoints(self, endpoints: Endpoints) -> None:
+        """Note the endpoints of the leader that this node already follows, and try them if they are new."""
+        follower = self._state.follower if isinstance(self._state, ProspectiveState) else self._state
+        if isinstance(follower, FollowerState) and not endpoints.items() <= follower.leader_endpoints.items():
+            follower.leader_endpoints, follower.is_searching = {**follower.leader_endpoints, **endpoints}, False
+
     def _become_prospective(self) -> None:
         """Start a pre-vote.
 
@@ -425,6 +433,7 @@ class RaftNode:
         state: EpochState
         if prospective.follower is not None:
             state = replace(prospective.follower, deadline_ms=self._fetch_deadline(), has_fetched_from_leader=False)
+            state.is_searching |= bool(self._config.bootstrap)
         elif prospective.voted_key is not None:
             state = VotedState(self.epoch, self._election_deadline(), prospective.voted_key)
         else:
@@ -613,23 +622,34 @@ class RaftNode:
                 )
         sources, snapshot, position = self._fetch_sources(), self._snapshot, self._snapshot_position
         if snapshot is not None:
-            return sources, lambda _: requests.fetch_snapshot(cluster_id, me, epoch, snapshot, position)
+            bytes_max = self._config.fetch_snapshot_max_bytes
+            return sources, lambda _: requests.fetch_snapshot(cluster_id, me, epoch, snapshot, position, bytes_max)
         return sources, self._fetch_request
 
     def _fetch_request(self, node_id: int) -> FetchRequestData:
         self._fetch_offset = self._log.end_offset
-        return requests.fetch(self._config.cluster_id, self._me, self.epoch, self._log, self._committed)
+        config = self._config
+        return requests.fetch(
+            config.cluster_id, self._me, self.epoch, self._log, self._committed, config.fetch_max_bytes
+        )
 
     def _fetch_sources(self) -> Collection[int]:
-        """Return the node to fetch from, if any: the leader or, while that is unknown, any node that may know it."""
+        """Return the node to fetch from, if any: the leader or, while that is unknown, any node that may know it.
+
+        A follower also asks around while it has no address of its leader, or gets no response there. Source:
+        `KafkaRaftClient.maybeSendFetchToBestNode`.
+        """
         state = self._state
         if self._is_writing or self._is_shutting_down:
             return []
-        if isinstance(state, FollowerState) and not state.is_searching:
+        is_lost = bool(self._config.bootstrap) and self.leader_address is None
+        if isinstance(state, FollowerState) and not state.is_searching and not is_lost:
             return [state.leader_id]
         others = [*self._other_voters(), *(FIRST_BOOTSTRAP_ID - at for at in range(len(self._config.bootstrap)))]
         if state.role not in (Role.UNATTACHED, Role.VOTED, Role.FOLLOWER) or not others:
             return []
+        if isinstance(state, FollowerState) and state.leader_id not in others and not is_lost:
+            others.append(state.leader_id)  # This node's log does not name the leader yet.
         in_flight = self._requests.node_in_flight()
         return [self._rng.choice(others) if in_flight is None else in_flight]
 
@@ -637,6 +657,8 @@ class RaftNode:
 
     def _on_request_failed(self, node_id: int, *, is_unsupported: bool) -> None:
         self._requests.back_off(node_id, self._now_ms)
+        if isinstance(self._state, FollowerState) and node_id == self.leader_id and self._snapshot is None:
+            self._state.is_searching |= bool(self._config.bootstrap)  # Another node would end a snapshot's download.
         if self._is_shutting_down and isinstance(self._state, ResignedState):
             self._state.notified_voters.add(node_id)  # There is no time to retry.
         if is_unsupported and self.role is Role.PROSPECTIVE:
@@ -693,6 +715,8 @@ class RaftNode:
                 self._become_follower(named, epoch, endpoints)
             else:
                 self._ignore(f"node {node_id} reports leader {named} for epoch {epoch}, led by {self.leader_id}")
+        elif epoch == self.epoch and named is not None and node_id != named:
+            self._learn_leader_endpoints(endpoints)
         if error or epoch != self.epoch:
             is_search = error == ErrorCode.NOT_LEADER_OR_FOLLOWER
             self._requests.back_off(node_id, self._now_ms, LEADER_SEARCH_BACKOFF_MS if is_search else None)
@@ -819,6 +843,8 @@ class RaftNode:
         if replica is not None:
             replica.latest_fetch = max(replica.latest_fetch, event.token)
         is_current = replica is None or replica.sent_high_watermark == leader.high_watermark
+        if event.api_version >= FETCH_WITH_HIGH_WATERMARK and leader.high_watermark is not None:
+            is_current &= partition.high_watermark >= leader.high_watermark
         if offset == end_offset and is_current and max_wait_ms > 0 and len(leader.parked) < PARKED_FETCHES_MAX:
             deadline_ms = self._now_ms + max_wait_ms
             leader.parked[event.token] = ParkedFetch(event, request, deadline_ms, leader.high_watermark)
@@ -827,9 +853,10 @@ class RaftNode:
             # An earlier parked Fetch belongs to a connection that the replica has abandoned, as after a restart.
             replica.sent_high_watermark = leader.high_watermark
         if offset < end_offset:
-            self._effects.append(
-                events.ReplyFetch(event.token, self._fetch_response(event), offset, requests.FETCH_BYTES_MAX)
-            )
+            bytes_max = requests.FETCH_BYTES_MAX
+            if self._config.limits_fetch_sizes:
+                bytes_max = max(1, min(bytes_max, request.max_bytes))
+            self._effects.append(events.ReplyFetch(event.token, self._fetch_response(event), offset, bytes_max))
         else:
             self._effects.append(Reply(event.token, self._fetch_response(event)))
 
@@ -1003,10 +1030,11 @@ class RaftNode:
             return ErrorCode.NONE if is_true else ErrorCode.UNKNOWN_SERVER_ERROR
         if epoch == self.epoch and self.leader_id not in (None, leader_id):
             return ErrorCode.UNKNOWN_SERVER_ERROR
-        if epoch == self.epoch and self.leader_id == leader_id and self.role is not Role.PROSPECTIVE:
-            return ErrorCode.NONE
         endpoints = {listener.name: (listener.host, listener.port) for listener in listeners}
-        self._become_follower(leader_id, epoch, endpoints)
+        if epoch == self.epoch and self.leader_id == leader_id and self.role is not Role.PROSPECTIVE:
+            self._learn_leader_endpoints(endpoints)
+        else:
+            self._become_follower(leader_id, epoch, endpoints)
         return ErrorCode.NONE
 
 
@@ -1029,7 +1057,8 @@ def _partition(response: RaftResponse) -> Any:
 def _check_static_voters(config: QuorumConfig, stored: QuorumStateData | None) -> None:
     """Raise `VoterSetError` unless the configured voters match quorum-state and include this node.
 
-    A node with bootstrap servers need not be a voter.
+    A node with bootstrap servers need not be a voter. Kafka has dropped the comparison with quorum-state in 3.8. It
+    stays here, because nodes that disagree about the voters can elect two leaders.
     """
     if config.node_id not in config.voters and not config.bootstrap:
         raise VoterSetError(

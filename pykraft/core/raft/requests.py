@@ -97,7 +97,12 @@ def end_quorum_epoch(
 
 
 def fetch(
-    cluster_id: str, replica: ReplicaKey, epoch: int, log: LogFacts, high_watermark: int | None
+    cluster_id: str,
+    replica: ReplicaKey,
+    epoch: int,
+    log: LogFacts,
+    high_watermark: int | None,
+    max_bytes: int = FETCH_BYTES_MAX,
 ) -> FetchRequestData:
     """Build a Fetch from the log end offset, which acknowledges that everything before it is flushed.
 
@@ -117,7 +122,7 @@ def fetch(
         cluster_id=cluster_id,
         replica_state=ReplicaState(replica_id=replica.id),
         max_wait_ms=FETCH_WAIT_MS,
-        max_bytes=FETCH_BYTES_MAX,
+        max_bytes=max_bytes,
         topics=[FetchTopic(topic=METADATA_TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])],
     )
 
@@ -156,7 +161,12 @@ def update_raft_voter(
 
 
 def fetch_snapshot(
-    cluster_id: str, replica: ReplicaKey, epoch: int, snapshot: tuple[int, int], position: int
+    cluster_id: str,
+    replica: ReplicaKey,
+    epoch: int,
+    snapshot: tuple[int, int],
+    position: int,
+    max_bytes: int = FETCH_BYTES_MAX,
 ) -> fetch_snapshot_request.FetchSnapshotRequestData:
     """Build the request for the chunk of a snapshot (end offset, epoch) at a byte position."""
     m = fetch_snapshot_request
@@ -171,6 +181,6 @@ def fetch_snapshot(
     return m.FetchSnapshotRequestData(
         cluster_id=cluster_id,
         replica_id=replica.id,
-        max_bytes=FETCH_BYTES_MAX,
+        max_bytes=max_bytes,
         topics=[m.TopicSnapshot(name=METADATA_TOPIC, partitions=[partition])],
     )

@@ -64,7 +64,7 @@ class FollowerState(msgspec.Struct):
     has_fetched_from_leader: bool = False
     """Whether the leader responds to fetches. The follower rejects pre-votes as long as it does."""
     is_searching: bool = False
-    """Whether the fetch timeout of an observer has expired, so that it looks for a newer leader at other nodes."""
+    """Whether the leader does not respond, so that the node asks others for a newer leader or a newer address."""
 
 
 class ProspectiveState(msgspec.Struct):

@@ -3,12 +3,14 @@
 - Serves only `__cluster_metadata`-0, by its topic id. Anything else, and so any version below 13, gets a top-level
   INVALID_REQUEST (42).
 - pykraft.core.raft.divergence decides between records, a diverging epoch and a snapshot. The request waits up to
-  MaxWaitMs for the log or the high watermark to move. Every response names the leader.
-- Returns up to RECORDS_BYTES_MAX (1 MB) of records, less while many responses are unread, but always a whole batch.
+  MaxWaitMs for the log or the high watermark to move. It does not wait if its HighWatermark (v18) is behind the
+  leader's. Every response names the leader.
+- Returns up to RECORDS_BYTES_MAX (1 MB) of records, less while many responses are unread or, from release 4.3 on, if
+  MaxBytes asks for less, but always a whole batch.
 - A request-level error sets the top-level code, and below v13 also each partition's. Errors about the leader and its
   epoch are always partition errors (KafkaRaftClient.java).
 - Needs CLUSTER_ACTION on the cluster.
-Left out: sessions (the id is ignored); v18's HighWatermark, because a replica always gets a new high watermark at once.
+Left out: sessions (the id is ignored).
 """
 
 from __future__ import annotations

@@ -106,3 +106,19 @@ def test_fetches_beyond_the_limit_of_waiting_fetches_get_an_immediate_response(m
     quorum = caught_up(FactLog())
     responded = [bool(quorum.step(received(fetch(1, 1, epoch=1, replica_id=-1), token=token), 0)) for token in range(4)]
     assert responded == [False, False, True, True]
+
+
+@pytest.mark.parametrize(("limits", "expected"), [(False, 8 * 1024 * 1024), (True, 1024)])
+def test_the_leader_keeps_to_max_bytes_from_4_3_on(limits: bool, expected: int) -> None:
+    request = fetch(0, 0, epoch=5)
+    request.max_bytes = 1024
+    [reply] = of(ReplyFetch, led(limits_fetch_sizes=limits).step(received(request), 0))
+    assert reply.max_bytes == expected
+
+
+@pytest.mark.parametrize(("known", "waits"), [(-1, False), (9, False), (10, True)])
+def test_a_fetch_waits_only_if_it_has_the_leaders_high_watermark(known: int, waits: bool) -> None:
+    quorum, request = led(), fetch(10, 5, epoch=5)
+    request.topics[0].partitions[0].high_watermark = known
+    assert quorum.step(received(request, 1), 0)
+    assert bool(quorum.step(received(request, 2), 0)) is not waits
