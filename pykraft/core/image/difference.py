@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pykraft.core.image.delta import KEYED, MetadataDelta, TopicDelta
 from pykraft.core.image.metadata_image import MetadataImage
-from pykraft.core.image.model import TopicImage
+from pykraft.core.image.model import TopicImage, ZkMigrationState
 
 _VALUES_BY_NAME = ("configs", "client_quotas")
 """The image attributes in which a missing key compares equal to a key with an empty dict."""
@@ -19,7 +19,9 @@ def difference(before: MetadataImage, after: MetadataImage) -> MetadataDelta:
             absent: object = {} if name in _VALUES_BY_NAME else None
             keys = [key for key in {**old, **new} if old.get(key, absent) != new.get(key, absent)]
             setattr(delta, name, {key: old.get(key, absent) for key in keys})
-    if before.zk_migration_state is not after.zk_migration_state:
+    # A finalized migration stays so, although a snapshot of Kafka 4 has no migration state.
+    is_forgotten = before.has_finalized_migration and after.zk_migration_state is ZkMigrationState.NONE
+    if before.zk_migration_state is not after.zk_migration_state and not is_forgotten:
         delta.zk_migration_state = before.zk_migration_state
     if before.producer_ids != after.producer_ids:
         delta.producer_ids = before.producer_ids

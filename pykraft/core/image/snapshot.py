@@ -135,6 +135,8 @@ class SnapshotCursor:
         else:
             self._require(not levels, "feature levels")
         state = self._migration_state
+        if state is ZkMigrationState.NONE and version >= MetadataVersion.IBP_4_0_IV0:
+            return  # Kafka 4 writes no state. One that tells of a migration is kept here, and Kafka 4 skips it.
         if version.is_migration_supported:
             yield _plain(zk_migration_state_record.ZkMigrationStateRecord(zk_migration_state=state.value))
         else:

@@ -13,6 +13,8 @@ from pykraft.toolkit.log.records.secrets import is_hidden, json_without_secrets
 _MOVES_ALWAYS: Final = (("offset",), ("epoch",))
 # A snapshot has -1 for the broker that got the last block of producer ids.
 _NOT_IN_SNAPSHOTS: Final = (("producerIds", "brokerId"), ("producerIds", "brokerEpoch"))
+# A snapshot of Kafka 4 has no migration state, so the end of a migration reads as if there had been none.
+_EQUAL_IN_KAFKA_4: Final = (("NONE", "POST_MIGRATION"), ("POST_MIGRATION", "NONE"))
 
 
 def image_differences(first: Json, second: Json) -> Iterator[Difference]:
@@ -22,6 +24,8 @@ def image_differences(first: Json, second: Json) -> Iterator[Difference]:
     """
     for path, left, right in differences(first, second):
         if ABSENT not in (left, right) and (is_hidden(path, left) or is_hidden(path, right)):
+            continue
+        if path == ("zkMigrationState",) and (left, right) in _EQUAL_IN_KAFKA_4:
             continue
         if path not in _MOVES_ALWAYS and not (path in _NOT_IN_SNAPSHOTS and -1 in (left, right)):
             yield Difference(path, json_without_secrets(path, left), json_without_secrets(path, right))

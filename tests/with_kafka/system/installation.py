@@ -24,7 +24,7 @@ def source_version(source):
     if not named:
         raise LabError(f"{source} has no tests/kafkatest: name a git clone of Apache Kafka")
     if jars.release(named[1]) != SUPPORTED_RELEASE:
-        raise LabError(f"{source} is Kafka {named[1]}: check out its branch {SUPPORTED_RELEASE}")
+        raise LabError(f"{source} is Kafka {named[1]}: check out the tag of a {SUPPORTED_RELEASE} release")
     return named[1]
 
 

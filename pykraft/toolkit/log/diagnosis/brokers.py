@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from pykraft.common.wording import counted, some
-from pykraft.core.image.model import DIRECTORY_LOST, BrokerRegistration, ZkMigrationState
+from pykraft.core.image.model import DIRECTORY_LOST, BrokerRegistration
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 from pykraft.toolkit.log.diagnosis.addresses import shared_addresses
 from pykraft.toolkit.log.diagnosis.broker_health import FLAP_GAP_MS, REPEATS_MIN, TOGETHER_MS, Event, Stop
@@ -36,7 +36,7 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
     together = _fenced_together(moment)
     yield from _common_causes(moment, together)
     for broker in moment.registrations():
-        if broker.is_migrating_zk_broker and moment.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
+        if broker.is_migrating_zk_broker and moment.image.has_finalized_migration:
             yield _left_in_zookeeper_mode(broker).of(Subject(moment.undated, broker=broker.id))
         elif broker.fenced and broker.id not in together:
             explanation = Explanation("fenced-broker", "{has} been fenced since {when}", *_why_fenced(moment, broker))

@@ -14,6 +14,7 @@ from pykraft.toolkit.log.diagnosis.health import Moment
 from pykraft.toolkit.log.diagnosis.min_isr import highest_level
 from pykraft.toolkit.log.diagnosis.problems import Explanation, Problem, Subject
 from pykraft.toolkit.log.diagnosis.quorum import former_controller_repair
+from pykraft.toolkit.log.records.formatting import brokers_text
 
 
 def release_risks(moment: Moment, voters: set[int]) -> Iterator[Problem]:
@@ -74,5 +75,11 @@ def _unfinalized_upgrade(moment: Moment, voters: set[int], supported: MetadataVe
             f"Start {inflected(len(unregistered), 'voter')} {listed(unregistered)} first, or Kafka refuses an upgrade."
         )
     cause = f"the registered nodes support {supported.text}"
+    if old := sorted(key for key, each in image.brokers.items() if each.is_migrating_zk_broker):
+        cause = f"the nodes in KRaft mode support {supported.text}"
+        repair = (
+            f"Kafka refuses an upgrade while {brokers_text(old)} {'is' if len(old) == 1 else 'are'} registered in"
+            " ZooKeeper mode. First move each such broker to KRaft mode, or unregister it if it is gone for good."
+        )
     predicate = f"still has metadata.version {image.metadata_version.text}"
     return Explanation("unfinalized-upgrade", predicate, cause, repair).of(Subject(moment.undated))

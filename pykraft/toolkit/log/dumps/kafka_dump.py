@@ -60,6 +60,8 @@ class KafkaDump(Dump):
         super().__init__(path, release, progress=progress)
         self._minor = minor_of(release or DEFAULT_RELEASE)
         self._skip = skip_record_metadata
+        self._bar = "|" if skip_record_metadata and self._minor >= (4, 3) else ""
+        """The start of a line that has a payload without record metadata."""
 
     def begin(self) -> str:
         return head_line(self.path)
@@ -84,7 +86,7 @@ class KafkaDump(Dump):
             f" compresscodec: none crc: {0 if self._hides_secret(payloads) else crc} isvalid: true\n"
         )
         if self._skip:
-            return text + "".join([f" payload: {{{each}\n" for each in payloads])
+            return text + "".join([f"{self._bar} payload: {{{each}\n" for each in payloads])
         about = f" CreateTime: {time_ms} keySize: -1 valueSize: "
         lines = [
             f"| offset: {offset + at}{about}{len(values[at])}{_NO_HEADERS} payload: {{{each}\n"
@@ -95,7 +97,7 @@ class KafkaDump(Dump):
     def no_ops(self, epoch: int, position: int, rows: Iterable[tuple[int, int, int]], payload: str) -> str:
         before_position = f" count: 1{_NO_PRODUCER}{epoch}{_NO_ATTRIBUTES}"
         before_crc = f" size: {NO_OP_BATCH_BYTES} magic: 2 compresscodec: none crc: "
-        record = f" payload: {{{payload}\n"
+        record = f"{self._bar} payload: {{{payload}\n"
         after_time = f" keySize: -1 valueSize: {len(NO_OP_VALUE)}{_NO_HEADERS}{record}"
         lines = []
         for number, crc, time_ms in rows:
@@ -116,7 +118,7 @@ class KafkaDump(Dump):
         if self._hides_secret(payloads):
             crcs = [0 if HIDDEN_JSON in each else crc for crc, each in zip(crcs, payloads, strict=True)]
         rows = zip(offsets, starts, ends, map(str, series.times), crcs, series.values, payloads, strict=True)
-        about = ""
+        about = self._bar
         for offset, start, end, time, crc, value, each in rows:
             if not self._skip:
                 about = f"| offset: {offset} CreateTime: {time} keySize: -1 valueSize: {len(value)}{_NO_HEADERS}"
@@ -133,7 +135,7 @@ class KafkaDump(Dump):
     def run_frame(self, shape: RecordShape, header: BatchHeader) -> RunFrame:
         payload_head = f' payload: {{"type":"{type_name(shape.cls.__name__)}","version":{shape.version},"data":'
         if self._skip:
-            return RunFrame("", payload_head, "}\n", offsets=False)
+            return RunFrame("", self._bar + payload_head, "}\n", offsets=False)
         about = f" CreateTime: {header.base_timestamp_ms} keySize: -1 valueSize: {shape.value_size}{_NO_HEADERS}"
         return RunFrame("| offset: ", about + payload_head, "}\n")
 
@@ -148,7 +150,7 @@ class KafkaDump(Dump):
             if header.is_control:
                 yield control_text(record, self._minor)
         if not header.is_control and record.value is not None:
-            yield f" payload: {payload(record.offset, record.value, self.release)}"
+            yield f"{self._bar} payload: {payload(record.offset, record.value, self.release)}"
         yield "\n"
 
 

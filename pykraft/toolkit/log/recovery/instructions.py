@@ -15,7 +15,8 @@ from pykraft.toolkit.log.recovery.new_log import Recovery
 from pykraft.toolkit.log.recovery.report import NAMES_SHOWN_MAX, Report, SuspendedConfig
 
 _BROKER_ONLY: Final = (
-    "set process.roles=broker, and remove the controller listener from listeners and advertised.listeners"
+    "set process.roles=broker, remove the controller listener from listeners and advertised.listeners, and remove"
+    " controller.quorum.auto.join.enable if it is set"
 )
 
 
@@ -223,7 +224,10 @@ def _host_sentences(found: Recovery, host: Host) -> Iterator[str]:
 
 def _quorum_setting(found: Recovery) -> str:
     if found.kraft_version:
-        return f"controller.quorum.bootstrap.servers={found.endpoint},… with the addresses of all future controllers"
+        return (
+            f"controller.quorum.bootstrap.servers={found.endpoint},… with the addresses of all future controllers, and"
+            " remove controller.quorum.voters if it is set"
+        )
     return f"controller.quorum.voters={found.node_id}@HOST:PORT"
 
 
