@@ -17,7 +17,11 @@ OWN_DEFAULTS = {
     "max.connections": 4_096,
 }
 KEYS_OF_THE_AUTHORIZER = {"super.users", "allow.everyone.if.no.acl.found"}
-KEYS_AFTER_3_9 = {"controller.quorum.auto.join.enable"}
+KEYS_AFTER_3_9 = {
+    "controller.quorum.auto.join.enable",
+    "controller.quorum.fetch.max.bytes",
+    "controller.quorum.fetch.snapshot.max.bytes",
+}
 
 
 def test_defaults_are_kafkas_except_those_meant_to_differ() -> None:
