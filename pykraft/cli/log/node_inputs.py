@@ -20,7 +20,7 @@ def with_the_users_paths(options: argparse.Namespace) -> Iterator[None]:
     try:
         yield
     except SeveralInputsError as error:
-        raise RecoveryError(f"{shown_text(str(error))}. {_advice(error, options.words)}") from error
+        raise RecoveryError(f"{shown_text(str(error))}. {_advice(error, options.command_line)}") from error
     except (PykraftError, OSError) as error:
         raise RecoveryError(shown_text(str(error))) from error
 
