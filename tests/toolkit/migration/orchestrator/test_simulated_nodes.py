@@ -57,6 +57,8 @@ class Cluster:
     def __init__(self, directory: Path) -> None:
         self.directory, self.zookeeper = directory, small_zookeeper()
         self.nodes = SimulatedNodes(self.zookeeper, directory, BROKERS, [CONTROLLER])
+        # These brokers have no listener, so nothing can prove that they follow the controller.
+        self.nodes.plan = replace(self.nodes.plan, accept=("not-compared:following",))
         self.execute = self.nodes.execute
         self.nodes.on_restart = self._require_others
         self.broken: list[str] = []
@@ -353,7 +355,7 @@ def test_a_rollback_warns_if_the_metadata_log_could_not_be_read(
     assert trio.run(cluster.orchestrate, FORWARD[:2]) is Outcome.REACHED
     cluster.nodes.operate("stop", CONTROLLER)
     assert trio.run(partial(cluster.orchestrate, ROLLBACK, timeout_s=0)) is Outcome.TIMED_OUT
-    cluster.nodes.plan = replace(cluster.nodes.plan, accept=("log-unreadable",))
+    cluster.nodes.plan = replace(cluster.nodes.plan, accept=(*cluster.nodes.plan.accept, "log-unreadable"))
     assert trio.run(cluster.orchestrate, ROLLBACK) is Outcome.REACHED
     assert "WARNING: the metadata log could not be read before the controllers stopped" in capsys.readouterr().out
 
