@@ -173,8 +173,13 @@ class _Partition:
 
 
 def _had_later_epoch(replica: Replica, offset: int, epoch: int) -> bool:
-    """Return whether a missing `offset` lies inside one of the replica's segments, in a leader epoch after `epoch`."""
-    is_inside = any(own.base_offset <= offset < own.end_offset for own in replica.loaded)
+    """Return whether a missing `offset` lies inside one of the replica's segments, in a leader epoch after `epoch`.
+
+    What a segment still has before the log start offset does not count, since Kafka may delete it at any time.
+    """
+    is_inside = offset >= replica.start_offset and any(
+        own.base_offset <= offset < own.end_offset for own in replica.loaded
+    )
     began_earlier = any(later > epoch and start <= offset for later, start in replica.checkpointed_epochs)
     return is_inside and began_earlier and replica.has_true_epochs
 
