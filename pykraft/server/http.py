@@ -171,7 +171,7 @@ class HttpServer:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"the body is not JSON: {error}") from None
         except Exception:
             log.exception("HTTP: %s /%s failed", method, "/".join(parts))  # without the token
-            raise HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, "unexpected error, see the controller's log") from None
+            raise HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, "unexpected error, see the log of pykraft") from None
         return response.status if isinstance(response, Content) else HTTPStatus.OK, {} if response is None else response
 
     def _check_sender(self, headers: Mapping[bytes, str]) -> None:

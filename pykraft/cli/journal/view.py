@@ -32,7 +32,7 @@ async def run_view(options: argparse.Namespace) -> int:
     found, name = opened(listed_requests(options, search)), str(options.file)
     if options.anonymise:
         found, name = anonymised(found), "anonymised journal"
-    reading = Reading(name)
+    reading = Reading(name, is_anonymous=options.anonymise)
     page = ConversationPage(reading)
 
     def read(on_more: Callable[[], None]) -> None:

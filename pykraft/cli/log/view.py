@@ -13,10 +13,12 @@ from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_o
 from pykraft.cli.log.live import fetched
 from pykraft.cli.shared.view import export_page, show_page, view_options
 from pykraft.client.live_log import LiveLog
+from pykraft.common.path_checks import is_file
 from pykraft.common.progress import Bar
+from pykraft.core.log.checkpoint import checkpoint_name
 from pykraft.toolkit.log.editing.edit import Edits, edit
 from pykraft.toolkit.log.files.reader import StoredLog
-from pykraft.toolkit.log.timeline.completeness import note_early_records
+from pykraft.toolkit.log.timeline.completeness import incomplete_append_note, note_early_records
 from pykraft.toolkit.ui.cluster_page import ClusterPage
 from pykraft.toolkit.ui.page import Reading
 
@@ -44,13 +46,15 @@ def run_view(options: argparse.Namespace) -> int:
     name = ",".join(options.bootstrap_controller) if live else str(options.log)
     note_early_records(log, "the timeline")
     with tempfile.TemporaryDirectory(prefix="pykraft-view-") as directory:
+        end_note = None
         if options.anonymise:
-            target = Path(directory) / log.root.name
+            target, end_note = Path(directory) / _neutral_name(log), incomplete_append_note(log)
             edit(log, target, Edits(anonymise=True))
             log, name = StoredLog.at(target), "anonymised log"
             live = None
-        reading = Reading(name)
+        reading = Reading(name, is_anonymous=options.anonymise)
         page = ClusterPage(reading)
+        page.end_note = end_note
         if options.export is None and live is not None:
             return _show_live(options, page, reading, log, live)
         if options.export is None:
@@ -58,6 +62,11 @@ def run_view(options: argparse.Namespace) -> int:
         with Bar("read") as bar:
             page.read_once(log, bar)
         return export_page(options.export, page, reading, len(page), "changes")
+
+
+def _neutral_name(log: StoredLog) -> str:
+    """Return a name for a log's copy that has nothing of the original's path, except a snapshot's offset and epoch."""
+    return checkpoint_name(log.checkpoints[0].end) if log.checkpoints and is_file(log.root) else "log"
 
 
 def _show_live(options: argparse.Namespace, page: ClusterPage, reading: Reading, log: StoredLog, live: LiveLog) -> int:

@@ -73,6 +73,9 @@ class ClusterAddress(Address, frozen=True):
     listed: int = 0
     rest: int = 0
 
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "topic", self.topic.strip())  # No topic's name has a space.
+
     @property
     def selection(self) -> Selection | None:
         """The broker, topic or partition whose history is listed, if any."""

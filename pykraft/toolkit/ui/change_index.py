@@ -105,8 +105,8 @@ class ChangeIndex:
     def search(self, steps: range, texts: Iterable[str], matches: Callable[[Line], bool]) -> Iterator[list[Line]]:
         """Yield the changes that satisfy `matches`, as one list per history step.
 
-        Only changes that contain all `texts`, ignoring case, may match. The range `steps` may run backwards.
-        Raises OSError.
+        Only changes that contain all `texts`, ignoring case, may match, and summary lines only if there is a text. The
+        range `steps` may run backwards. Raises OSError.
         """
         # Only ASCII has a lower case in bytes.
         longest = max((part for text in texts for part in re.findall("[ -~]+", text)), key=len, default="")
@@ -121,7 +121,7 @@ class ChangeIndex:
             data = self._read(positions[first], positions[last + 1])
             if needle in data.lower():
                 lines = (_DECODER.decode(each) for each in data.splitlines() if needle in each.lower())
-                chosen = (line for line in lines if not line.is_sum and matches(line))
+                chosen = (line for line in lines if (needle or not line.is_sum) and matches(line))
                 found = [[*group] for _, group in groupby(chosen, lambda line: line.number)]
                 yield from found[:: some.step]
 

@@ -74,7 +74,7 @@ class ChangeList:
         else:
             numbers = range(max(0, number - AROUND), min(size, number + AROUND + 1))
             items = [self.item(each, address, is_chosen=each == number) for each in numbers]
-            items = self.with_ends(self._with_days(numbers, items), numbers, size, address)
+            items = self.with_ends(items, numbers, size, address)
         listed = e("ol", *items) if items else e("p", "No change matches.", class_="empty")
         return e("section", e("div", heading, form, class_="top"), listed, class_="side moments")
 
@@ -88,10 +88,10 @@ class ChangeList:
         return self._item(number, lines, shown, total, address, is_chosen=is_chosen)
 
     def with_ends(self, items: list[Element], numbers: range, size: int, address: ClusterAddress) -> list[Element]:
-        """Return the `items` of the steps `numbers` between the links to the others of the first `size` steps."""
+        """Return the `items` of the steps `numbers`, with dates, and links to the rest of the first `size` steps."""
         earlier = _Beyond(numbers.start - 1, numbers.start) if numbers.start else None
         later = _Beyond(numbers.stop, size - numbers.stop) if numbers.stop < size else None
-        return self._with_links(items, earlier, later, address)
+        return self._with_links(self._with_days(numbers, items), earlier, later, address)
 
     def _matching(self, number: int, size: int, address: ClusterAddress) -> list[Element]:
         topic, search = address.topic.lower(), Search(address.find)

@@ -27,12 +27,14 @@ _TICKS_S: Final = (1, 2, 5, 10, 30, 60, 300, 1800, 7200, 86_400)
 def clients_page(view: ClientsView | None, version: int, links: Mapping[str, str], *, is_current: bool = True) -> View:
     """Render the clients page. `links` maps the titles of the navigation tabs to their URLs.
 
-    Without `is_current`, the brokers have stopped since they gave the `view`.
+    Without `is_current`, the brokers have stopped or not answered since they gave the `view`.
     """
     tabs = [e("a", title, href=link, aria_current="page" if link == LINK else None) for title, link in links.items()]
     nav = e("nav", *tabs, aria_label="Pages") if tabs else None
     stopped = (
-        None if is_current else e("p", "The cluster is not running, so the page may be out of date.", role="alert")
+        None
+        if is_current
+        else e("p", "The cluster is not running, or too busy to answer, so the page may be out of date.", role="alert")
     )
     if view is None:
         return View("Clients", LINK, version, [e("header", e("h1", "Reading …"), nav, stopped)])

@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.common.wording import counted
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import ZkMigrationState
@@ -24,7 +25,7 @@ from pykraft.toolkit.log.diagnosis.tracking import Tracking
 from pykraft.toolkit.log.files.reader import LoggedBatch, Progress, StoredLog
 from pykraft.toolkit.log.files.text.source import coverage_of
 from pykraft.toolkit.log.records.formatting import BAD, WARN
-from pykraft.toolkit.log.timeline.completeness import early_records_note
+from pykraft.toolkit.log.timeline.completeness import early_records_note, incomplete_append_note
 from pykraft.toolkit.log.timeline.keyframes import History, Series
 from pykraft.toolkit.log.timeline.playback import Entry, Step
 from pykraft.toolkit.log.timeline.points import Window, end_of
@@ -73,6 +74,8 @@ class ClusterPage:
         self._note: str | None = None
         self._log: StoredLog | None = None
         self._has_reached_end = False
+        self.end_note: str | None = None
+        """What was skipped at the end of the log from which the page's log was copied, if anything."""
 
     @property
     def version(self) -> int:
@@ -203,6 +206,10 @@ class ClusterPage:
             ]
         return found
 
+    def first_at(self, step: int) -> int:
+        """Return the lowest `at` that selects a timeline step."""
+        return self._history.first_offset(step)
+
     def views(self, steps: Mapping[int, Sequence[ClusterAddress]]) -> Iterator[list[View]]:
         """Render the page for an HTML export, and yield one list of views per timeline step.
 
@@ -211,12 +218,15 @@ class ClusterPage:
         """
         size, kept, tabs = self._size, Kept(), dict[str, tuple[object, list[Node]]]()
         item = cache(partial(self._list.item, address=ClusterAddress(), is_chosen=False))
-        for step, health in self._with_health(min(steps), max(steps)):
+        oldest = min(steps)
+        for step, health in self._with_health(oldest, max(steps)):
             number, first = step.number, steps[step.number][0]
             forget(kept, step.delta.topics)
-            numbers = range(max(0, number - AROUND), min(size, number + AROUND + 1))
+            numbers = range(max(oldest, number - AROUND), min(size, number + AROUND + 1))
             items = [self._list.item(each, first, is_chosen=True) if each == number else item(each) for each in numbers]
             items = self._list.with_ends(items, numbers, size, ClusterAddress())
+            if numbers.start == oldest > 0:
+                items[0] = e("li", f"This file lacks the {counted(oldest, 'earlier change')}.", class_="further")
             title = e("div", e("h2", "What happened"), class_="top")
             side = e("section", title, e("ol", *items), class_="side moments")
             head, found, views = self._head(step, size, first), self._diagnosis(step, health, first), []
@@ -296,10 +306,12 @@ class ClusterPage:
     def _diagnosis(
         self, step: Step, health: HealthTracker, address: ClusterAddress, *, is_preview: bool = False
     ) -> Element:
-        part, view = address.topic.lower(), QuorumView()
+        part, view, end_note = address.topic.lower(), QuorumView(), None
         if self._log is not None and self.is_read and step.number == self._size - 1:
             with suppress(LogError, OSError):  # The node may have removed files since.
-                view = QuorumView.beside(self._log.reopened())
+                view = QuorumView.beside(log := self._log.reopened())
+                if self._has_reached_end and not self._reading.problem:
+                    end_note = self.end_note or incomplete_append_note(log)
         is_chosen = (lambda name: part in name.lower()) if part else None
         if is_chosen is not None and not any(map(is_chosen, step.image.topics_by_name)):
             return no_such_topic(address)
@@ -313,7 +325,7 @@ class ClusterPage:
                 found = found.with_doubts("the rest of the log cannot be read")
             if self._reading.doubt:
                 found = found.with_doubts("the page cannot follow the cluster")
-        return diagnosis(found, address, self._note)
+        return diagnosis(found, address, ". ".join(filter(None, (self._note, end_note))) or None)
 
     def _content(
         self,

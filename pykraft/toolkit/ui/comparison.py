@@ -59,12 +59,14 @@ def comparison(before: Step, after: Step, address: ClusterAddress) -> Element:
     first, last = (clock(each, with_day=has_days, with_ms=True) if each else "the beginning" for each in times)
     found = _differences(before, after, address.topic.lower())
     shown = page_at(address.rest, len(found), DIFFERENCES_MAX)
+    pages = pager("Differences", shown, len(found), DIFFERENCES_MAX, lambda rest: address.link(rest=rest))
     nothing = "No differences in these topics." if address.topic else "No differences."
     return e(
         "section",
         e("h2", f"From {first} to {last} ", end(address)),
-        pager("Differences", shown, len(found), DIFFERENCES_MAX, lambda rest: address.link(rest=rest)),
+        pages,
         *_sections(found, shown, (before.image, after.image)),
+        pages,
         None if found else e("p", nothing, class_="empty"),
         class_="side between",
     )

@@ -176,6 +176,10 @@ class ConversationPage:
             for place in range(max(0, size - requests_max), size)
         }
 
+    def first_at(self, step: int) -> int:
+        """Return the `at` that selects the request at an index."""
+        return self._kept[0] + step
+
     def views(self, places: Mapping[int, Sequence[ConversationAddress]]) -> Iterator[list[View]]:
         """Yield the rendered views of each request, for an HTML export.
 
@@ -388,5 +392,6 @@ def _select(name: str, all_of_them: str, counts: Counter[str], chosen: str) -> E
     texts = {"": all_of_them} | {
         key: f"{key} ({count:,})" for key, count in sorted(counts.items(), key=lambda each: _by_numbers(each[0]))
     }
+    texts.setdefault(chosen, f"{chosen} (0)")  # A link may name what the journal lacks.
     options = [e("option", text, value=value, selected=value == chosen) for value, text in texts.items()]
     return e("select", *options, name=name, aria_label=all_of_them)

@@ -27,6 +27,10 @@ class Exportable[AddressT: Address](Protocol):
         """Map each of the last `steps_max` timeline positions to the URL parameters of the views to export for it."""
         ...
 
+    def first_at(self, step: int) -> int:
+        """Return the lowest value of the URL parameter `at` that selects a timeline position."""
+        ...
+
     def views(self, steps: Mapping[int, Sequence[AddressT]]) -> Iterator[list[View]]:
         """Render the page for each set of URL parameters in `steps`, and yield one list of views per timeline step.
 
@@ -58,6 +62,7 @@ def exported[AddressT: Address](page: Exportable[AddressT], progress: Progress) 
         "views": views,
         "first": min(steps),
         "note": f"This file has only the latest {len(steps):,} of the {max(steps) + 1:,} entries" if min(steps) else "",
+        "starts": [*map(page.first_at, steps)],
         "links": [addresses[0].link() for addresses in steps.values()],
     }
     data = msgspec.json.encode(content).decode().replace("<", r"\u003c")

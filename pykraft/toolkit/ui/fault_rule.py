@@ -70,14 +70,20 @@ _ONLY_AT_CONTROLLERS: Final = frozenset(
     }
 )
 """The APIs that a cluster's rule selects at its controller. For an API that brokers serve, it selects theirs."""
+_ON_BEHALF_OF_CLIENTS: Final = frozenset({"Envelope", "AllocateProducerIds", "AlterPartition"})
+"""The APIs whose sender is the broker that a client has chosen, or that leads a partition."""
 
 
 def _sender(request: Request) -> dict[str, Any]:
-    """Return the options that tell a request from the same API's requests of other nodes, clients and groups."""
-    found: dict[str, Any] = {} if request.broker is None else {"broker": request.broker}
-    is_of_client = request.sent.is_incoming and (request.broker is None or request.sent.broker_id is not None)
-    if is_of_client and request.client_id is not None:
-        found["client_id"] = request.client_id
+    """Return the options that tell a request from the same API's requests of other nodes, clients and groups.
+
+    A client's request gets no `broker`, since in the next run the client chooses another, or another is the leader.
+    """
+    found: dict[str, Any] = {}
+    if request.sent.is_incoming and (request.broker is None or request.sent.broker_id is not None):
+        found = {} if request.client_id is None else {"client_id": request.client_id}
+    elif request.api not in _ON_BEHALF_OF_CLIENTS:
+        found = {"broker": request.broker}
     ids = {name: getattr(request.message, name, None) for name in ("group_id", "transactional_id")}
     return found | {name: value for name, value in ids.items() if value}
 

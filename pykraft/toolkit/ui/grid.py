@@ -203,7 +203,7 @@ def _rows(
 def _bars(topic: TopicImage, width: int, changed: Collection[int], brokers: Collection[int]) -> Iterator[Element]:
     states = topic.partitions
     counts = Counter([(broker, _kind(state, broker)) for state in states.values() for broker in state.replicas])
-    touched = {broker for number in changed for broker in states[number].replicas}
+    touched = {broker for number in changed if number in states for broker in states[number].replicas}
     for key in brokers:
         yield _bar(
             tuple(counts.get((key, kind), 0) for kind in _WORDS), width, key in touched, len(brokers) > WIDE_BROKERS_MAX

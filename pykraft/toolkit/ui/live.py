@@ -49,7 +49,8 @@ class LivePages:
         self._are_clients_current = True
         self._were_clients_shown = False
         """Whether a browser has asked for the clients page since its last update."""
-        self._requests = ConversationPage(Reading(name, self._links))
+        self._reading = Reading(name, self._links)
+        self._requests = ConversationPage(self._reading)
         self._cluster = LiveCluster(ask, ask_slowly, self._links, self._requests.cause)
 
     @property
@@ -89,7 +90,9 @@ class LivePages:
         def requests() -> Iterator[Request | None]:
             for update in self._updates:
                 self._requests.addresses_of_nodes = update.addresses
-                self._take_clients(update.clients, on_more)
+                self._reading.set_doubt(update.missing)
+                if update.has_clients_news:
+                    self._take_clients(update.clients, on_more)
                 yield from update.requests
                 yield None
 

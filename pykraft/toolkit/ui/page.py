@@ -52,6 +52,7 @@ class Page(Protocol):
 
 LOOK_INTERVAL_S: Final = 0.2
 """The interval at which a log or journal is polled for new entries."""
+_ANONYMOUS_PROBLEM: Final = "A part of the input cannot be read. The reason is left out, since it may have names."
 
 
 class Reading:
@@ -60,11 +61,13 @@ class Reading:
     `is_done` is set at the file's end or after an error. `problem` describes the error, if there was one.
     """
 
-    def __init__(self, name: str, others: Mapping[str, str] = frozendict()) -> None:
+    def __init__(self, name: str, others: Mapping[str, str] = frozendict(), *, is_anonymous: bool = False) -> None:
         """Start tracking the progress of reading a log or journal, whose display name is `name`.
 
-        `others` maps the titles of the navigation tabs to their URLs.
+        `others` maps the titles of the navigation tabs to their URLs. An anonymous page does not show the text of an
+        error, which may have paths and names.
         """
+        self._is_anonymous = is_anonymous
         self.name = name.encode(errors="replace").decode()  # a file name can be any bytes
         self.others = others
         self.version = 0
@@ -97,6 +100,10 @@ class Reading:
             self.doubt = doubt
             self.version += 1
             self._on_more()
+
+    @property
+    def _shown_problem(self) -> str | None:
+        return _ANONYMOUS_PROBLEM if self.problem and self._is_anonymous else self.problem
 
     def _meter(self, label: str | None) -> Element | None:
         if self.is_done or not self._task:
@@ -144,7 +151,7 @@ class Reading:
             self._meter(f"Reading {self._task} "),
             self._links(address),
             e("p", e("bdi", self.name), class_="source", title=self.name),
-            *(e("p", each, role="alert") for each in (self.doubt, self.problem) if each),
+            *(e("p", each, role="alert") for each in (self.doubt, self._shown_problem) if each),
         )
 
     def nothing(self, address: Address, version: int, reason: str | None = None) -> View:
@@ -152,7 +159,7 @@ class Reading:
         or that it is empty.
         """
         waiting = "There is no log to show." if self.doubt else f"Reading {self._task or '…'}"
-        text = reason or self.problem or ("There are no entries." if self.is_done else waiting)
+        text = reason or self._shown_problem or ("There are no entries." if self.is_done else waiting)
         source = e("p", e("bdi", self.name), class_="source", title=self.name)
         nodes: list[Node] = [
             e(

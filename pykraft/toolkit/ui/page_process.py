@@ -11,6 +11,7 @@ import os
 import subprocess
 import sys
 import threading
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
@@ -21,8 +22,9 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from pykraft.common import real_time
-from pykraft.journal.journal import Journal
+from pykraft.journal.journal import Journal, dropped_text
 from pykraft.journal.request import Request
+from pykraft.protocol.errors import ProtocolError
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.toolkit.ui.clients_view import ClientsView
@@ -35,8 +37,12 @@ SEND_INTERVAL_S: Final = 0.2
 CLIENTS_INTERVAL_S: Final = 0.5
 BUSY_SHARE: Final = 0.1
 """The largest share of the brokers' time that collecting the data for the clients page may take."""
+CLIENTS_INTERVAL_S_MAX: Final = 5.0
+"""The longest pause between two collections. On a busy machine, most of a collection's time is spent waiting."""
+CLIENTS_OLD_S: Final = 10.0
+"""The age from which the clients page says that its data may be out of date."""
 WAITING_S: Final = 2.0
-"""How long a request that no fault rule delays may wait for its response before it is listed without one."""
+"""How long a request that no fault rule delays may wait, beyond a long poll's time, before it is listed as hanging."""
 END_S_MAX: Final = 5.0
 """How long the web UI's child process may take to exit before it is killed."""
 
@@ -49,11 +55,17 @@ type Addresses = Callable[[], Mapping[int, str]]
 
 
 class Update(NamedTuple):
-    """A message to the UI process: the new requests, the data for the clients page, and the nodes' addresses."""
+    """A message to the UI process: the new requests, the data for the clients page, and the nodes' addresses.
+
+    `clients` counts only with `has_clients_news`, and is None if there is no current data. `missing` says which
+    requests the journal dropped, if the page has not got all of them.
+    """
 
     requests: Sequence[Request]
     clients: ClientsView | None
     addresses: Mapping[int, str]
+    has_clients_news: bool = True
+    missing: str | None = None
 
 
 def start_page_process(
@@ -92,16 +104,31 @@ def _send(
     process: subprocess.Popen[bytes], pipe: Connection, journal: Journal, clients: Clients | None, addresses: Addresses
 ) -> None:
     """Send updates to the UI process until it exits."""
+    views = deque[ClientsView | None](maxlen=1)
+    if clients is not None:
+        threading.Thread(target=_collect, args=(process, clients, views), name="ui-clients", daemon=True).start()
+    polls, seen, missing, viewed_s = new_requests(journal), 0, None, real_time.monotonic()
     try:
-        for requests in new_requests(journal):
-            begun_s = real_time.monotonic()
-            view = clients and clients()
-            pause_s = max(CLIENTS_INTERVAL_S, (real_time.monotonic() - begun_s) / BUSY_SHARE)
-            pipe.send(Update(requests, view, addresses()))
-            real_time.sleep(SEND_INTERVAL_S if clients is None else pause_s)
+        while True:
+            newest = journal.last_number
+            requests = next(polls)
+            missing = dropped_text(journal) if journal.has_dropped(None, seen) else missing
+            view, has_news = (views.pop(), True) if views else (None, real_time.monotonic() - viewed_s > CLIENTS_OLD_S)
+            seen, viewed_s = newest, real_time.monotonic() if has_news else viewed_s
+            pipe.send(Update(requests, view, addresses(), has_news, missing))
+            real_time.sleep(SEND_INTERVAL_S)
     except OSError:
         if process.wait():
             log.warning("the UI process exited with code %d; the controller keeps running", process.returncode)
+
+
+def _collect(process: subprocess.Popen[bytes], clients: Clients, views: deque[ClientsView | None]) -> None:
+    """Collect the data for the clients page until the UI process exits. The requests do not wait for that."""
+    while process.poll() is None:
+        begun_s = real_time.monotonic()
+        views.append(clients())
+        pause_s = (real_time.monotonic() - begun_s) / BUSY_SHARE
+        real_time.sleep(min(max(CLIENTS_INTERVAL_S, pause_s), CLIENTS_INTERVAL_S_MAX))
 
 
 def new_requests(journal: Journal) -> Iterator[list[Request]]:
@@ -122,11 +149,18 @@ def new_requests(journal: Journal) -> Iterator[list[Request]]:
                 found.append(unsent.ended(request))
                 continue
             waiting.append(request)
-            is_hanging = request.faults or real_time.time_ms() - request.time_ms > WAITING_S * 1000
+            is_hanging = request.faults or _is_overdue(request)
             if is_hanging and request.number not in hanging and request not in unsent:
                 hanging.add(request.number)
                 found.append(replace(request, answer=None, duration_s=None))  # It may end before it is sent.
         yield found
+
+
+def _is_overdue(request: Request) -> bool:
+    late_ms = real_time.time_ms() - request.time_ms - WAITING_S * 1000
+    with suppress(ProtocolError):
+        return late_ms > 0 and (request.api != "Fetch" or late_ms > request.message.max_wait_ms)
+    return True
 
 
 class _Unsent:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pykraft.core.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.core.controller.secrets import is_secret_config
@@ -119,13 +119,17 @@ def _quorum(moment: Moment) -> Iterator[Row]:
         yield str(epoch), clock(time_ms, with_day=True, with_ms=True), str(message.leader_id), granting, voters
 
 
+def _values(by_owner: Mapping[Any, Sized]) -> int:
+    return sum(map(len, by_owner.values()))
+
+
 def _addresses(listeners: Iterable[Endpoint]) -> str:
     return ", ".join(f"{each.name}://{each.host}:{each.port}" for each in listeners)
 
 
 TABLES: Final = {
-    "configs": Table("configs", ("Of", "Name", "Value"), lambda moment: len(moment.image.configs), _configs),
-    "quotas": Table("quotas", ("Of", "Name", "Value"), lambda moment: len(moment.image.client_quotas), _quotas),
+    "configs": Table("configs", ("Of", "Name", "Value"), lambda moment: _values(moment.image.configs), _configs),
+    "quotas": Table("quotas", ("Of", "Name", "Value"), lambda moment: _values(moment.image.client_quotas), _quotas),
     "acls": Table(
         "ACLs",
         ("Principal", "Permission", "Operation", "Resource", "Pattern", "Host"),

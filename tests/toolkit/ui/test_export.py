@@ -47,7 +47,8 @@ def test_an_export_over_the_size_limit_keeps_only_the_latest_metadata_changes(
     slide(page, 0)
     expect(page.locator("header")).to_contain_text("Change 13 of 17")
     expect(page.locator(".moments a[href]")).to_have_count(5)
-    expect(page.locator(".moments a:not([href])")).to_have_count(12)
+    expect(page.locator(".moments a:not([href])")).to_have_count(0)
+    expect(page.locator(".moments li").first).to_have_text("This file lacks the 12 earlier changes.")
     expect(page.get_by_text("This file has only the latest 5 of the 17")).to_be_in_viewport()
 
 

@@ -286,7 +286,6 @@ def try_rule(c, request, text, topic_names):
         frame = with_names(request, topic_names)
         send_frame(c.broker(request.node_id).address, with_names(request, topic_names, client_id="bystander"))
         if request.client_id == "test":
-            send_frame(c.broker(request.node_id % 3 + 1).address, frame)
             for partition in set(range(3)) - {rule.match.partition} if request.api in ("Produce", "Fetch") else ():
                 wire.produce(c.broker(request.node_id), b"x", partition=partition)
                 wire.fetch(c.broker(request.node_id), partition=partition)

@@ -176,9 +176,8 @@ def test_an_export_has_no_dead_control_and_says_what_it_lacks(large_log, tmp_pat
     expect(page.locator("header")).to_contain_text("Change 504 of 605")
     slide(page, 20)
     expect(page.get_by_text("This file has only the latest 500 of the 605")).to_be_in_viewport()
-    earlier = page.locator(".moments a:not([href])")  # The changes that led to the first exported one are plain text.
-    expect(earlier).to_have_count(100)
-    expect(earlier.last).to_have_css("cursor", "auto")
+    expect(page.locator(".moments a:not([href])")).to_have_count(0)
+    expect(page.locator(".moments li").first).to_have_text("This file lacks the 105 earlier changes.")
 
 
 def test_back_restores_the_slider_and_the_search(small, open_page):

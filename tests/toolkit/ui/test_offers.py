@@ -49,7 +49,6 @@ def test_the_rule_for_a_consumers_fetch_fails_no_other_fetch(c, page):
     produce(c.broker(1), b"x", partition=1)  # The follower has fetched.
     assert fetch(c.broker(1), partition=1, client_id="audit") == [b"x"]
     assert fetch(c.broker(1), partition=0, client_id="billing") == []
-    assert fetch(c.broker(2), partition=1, client_id="billing") != ERROR
     assert not rule.applied
     assert fetch(c.broker(1), partition=1, client_id="billing") == ERROR
 
@@ -59,9 +58,7 @@ def test_the_rule_for_a_closed_connection_closes_the_connection(c, page):
     with pytest.raises((FrameError, ConnectionError)):
         fetch(c.broker(1), client_id="billing")
     select_failure(page, "billing")
-    assert (
-        rule_of(page).inner_text() == "c.on('Fetch', broker=1, client_id='billing', topic='t', partition=0, close=True)"
-    )
+    assert rule_of(page).inner_text() == "c.on('Fetch', client_id='billing', topic='t', partition=0, close=True)"
 
 
 def test_the_rule_also_comes_as_a_shell_command(open_page):

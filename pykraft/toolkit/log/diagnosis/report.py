@@ -187,6 +187,7 @@ def completed(
         found, outages = _of_excerpt(found, coverage, window, is_chosen), proven_outages(coverage, window)
     if log is not None:
         found = found._replace(begins=beginning(log)).with_doubts(*log.doubts)
+        found = found.with_doubts("the log has no records") if found.offset < 0 else found
     return found._replace(problems=_sorted([*found.problems, *(outages if is_chosen is None else ())]))
 
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pykraft.core.log.checkpoint import last_contained_timestamp_ms
 from pykraft.core.log.errors import CorruptLogError
 from pykraft.toolkit.log.files.reader import StoredLog, time_text
-from pykraft.toolkit.log.files.seek import first_batch
+from pykraft.toolkit.log.files.seek import first_batch, last_batch
 
 logger = logging.getLogger(__name__)
 
@@ -56,6 +56,15 @@ def beginning(log: StoredLog) -> str | None:
         if all(batch.header.is_control for batch in log.snapshot_batches(points[-1].path)):
             return None
     return f"the snapshot of {snapshot_point(log, offset)}"
+
+
+def incomplete_append_note(log: StoredLog) -> str | None:
+    """Say that a log which was read to its end has bytes after its last batch, if it has. Raises OSError."""
+    if not log.segments:
+        return None
+    size, last = log.segments[-1].stat().st_size, last_batch(log.segments[-1])
+    left = size - (0 if last is None else last[0] + last[1].size)
+    return f"The log ends with an incomplete append of {left:,} bytes, which is skipped" if left > 0 else None
 
 
 def _first_point(log: StoredLog) -> str:

@@ -80,6 +80,10 @@ class History:
         """Return the last log offset of replay step `number`."""
         return self._offsets[number]
 
+    def first_offset(self, number: int) -> int:
+        """Return the first log offset of replay step `number`."""
+        return self._first_offsets[number]
+
     def number_at(self, offset: int) -> int:
         """Return the index of the replay step (batch or transaction) that has `offset`, or else of the one before it.
 

@@ -35,6 +35,10 @@ function update(parent, children) {
 }
 
 function updateElement(element, [, attributes, children]) {
+  // The choices of an open list stay where the reader sees them.
+  if (element.matches("select:is(:open)")) return;
+  // Another kind of panel begins at its top.
+  if (element.localName === "section" && element.className !== (attributes.class ?? "")) element.scrollTop = 0;
   for (const name of element.getAttributeNames()) if (!(name in attributes)) element.removeAttribute(name);
   for (const [name, value] of Object.entries(attributes)) {
     if (element.getAttribute(name) !== value) element.setAttribute(name, value);
@@ -82,15 +86,12 @@ function expand(number) {
   return typeof node === "string" ? node : [node[0], node[1], node[2].map(expand)];
 }
 
-const atOf = (link) => Number(new URLSearchParams(link).get("at"));
-
 function exportedView(query) {
   const words = new URLSearchParams(query), { links } = exported;
   let place = words.has("step") ? words.get("step") - exported.first : links.length;
-  // An offset stands for the change that has it.
-  if (words.has("at")) place = links.findIndex((each) => atOf(each) >= atOf(query));
-  if (words.has("at") && place < 0) place = links.length;
-  const isCut = place < 0 || (words.has("at") && atOf(query) < atOf(links[0]));
+  // An offset stands for the change that has it, or else for the one before it.
+  if (words.has("at")) place = exported.starts.findLastIndex((each) => each <= Number(words.get("at")));
+  const isCut = place < 0;
   const moment = links[Math.min(Math.max(0, place), links.length - 1)];
   words.delete("step");
   words.delete("at");
@@ -198,9 +199,9 @@ function withChoices(query) {
   return `?at=${new URLSearchParams(query).get("at")}${words.size ? `&${words}` : ""}`;
 }
 
-// All that is typed or dragged in one go is one entry of the browser's history.
+// All that is typed or dragged in one go is one entry of the browser's history, and so is each choice in a list.
 function change(control, query = formQuery(control.form)) {
-  const keep = control === editing ? "same" : "new";
+  const keep = control === editing && control.localName !== "select" ? "same" : "new";
   editing = control;
   return show(query, keep);
 }
@@ -212,6 +213,9 @@ function go(query, keep) {
 
 // The views of a file share their list, so its links lack the tab and the filter.
 const targetOf = (link) => (exported && link.closest("ol") ? withChoices(link.getAttribute("href")) : link.getAttribute("href"));
+
+// The broker, topic or partition whose history a link lists.
+const subjectOf = (link) => ["broker", "story", "partition"].map((name) => new URLSearchParams(link).get(name)).join();
 
 function slideTo(slider, event) {
   const { left, width } = slider.getBoundingClientRect(), size = Number(slider.max);
@@ -268,7 +272,15 @@ view.addEventListener("click", (event) => {
   if (!link?.hasAttribute("href") || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
   const paged = link.matches(".main > .pager > a") ? link.closest(".main") : null;
-  go(targetOf(link), "new").then(() => paged?.querySelector(".wide tbody tr")?.scrollIntoView({ block: "center" }));
+  const turned = link.matches(".between > .pager > a") ? link.closest(".side") : null;
+  const subject = subjectOf(targetOf(link)), isHistory = subject !== subjectOf("") && subject !== subjectOf(place());
+  go(targetOf(link), "new").then(() => {
+    paged?.querySelector(".wide tbody tr")?.scrollIntoView({ block: "center" });
+    turned?.firstElementChild.scrollIntoView({ block: "nearest" });
+    // On a narrow screen, the panel with a history is below everything else.
+    const side = view.querySelector(".side");
+    if (isHistory && side.getBoundingClientRect().top > innerHeight / 2) side.scrollIntoView();
+  });
 });
 addEventListener("keydown", (event) => {
   const steps = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
