@@ -47,12 +47,13 @@ class InjectedFaults:
         """Return a copy of `state` in which two conditions that tests cause on purpose do not block the migration.
 
         One is a voter without the migration settings. The other is dual write stalled by a fault rule or by
-        `migration.hold`.
+        `migration.hold`. Nor does a doubt whether the brokers follow, since a proof would change the test's cluster.
         """
         if state.status is None:
             return state
         stands_still = state.status.stands_still and not self._blocks_zookeeper()
-        return replace(state, status=replace(state.status, allows_unready_voters=True, stands_still=stands_still))
+        status = replace(state.status, allows_unready_voters=True, stands_still=stands_still)
+        return replace(state, status=status, needs_proof=False)
 
     def excuse_lags(self, state: ClusterState, *, forward: bool) -> ClusterState:
         """Return `state`, adjusted so that the migration does not wait for brokers that lag because of a fault rule.

@@ -431,7 +431,7 @@ def test_status_does_not_mistake_a_deposed_leaders_log_for_a_restored_backup(mig
         lambda zk: json.loads(zk.get("/migration"))["kraft_metadata_epoch"] > stored["kraft_metadata_epoch"], DEADLINE_S
     )
     addresses = ",".join(each.address for each in (old, successor, third))
-    found = status(m, address=addresses)
+    found = status(m, "--accept", "not-following", address=addresses)  # The brokers still fetch from the old leader.
     assert (found["leader_id"] != old.node_id, found["dual-write"]["state"]) == (True, "done")
     main(["migration", "finalize", "--bootstrap-controller", addresses, "--zookeeper", "zk"])
     assert "older-log" not in capsys.readouterr().out

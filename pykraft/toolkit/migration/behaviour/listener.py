@@ -25,5 +25,5 @@ def connected_to_listener(
     if listener.protocol is SecurityProtocol.PLAINTEXT:
         return connected(listener.address, timeout_s)
     if login is None or login.protocol is not listener.protocol:
-        raise NodeRequestError(f"the plan has no login for {name}, which uses {listener.protocol.name}")
+        raise NodeRequestError(f"pykraft has no login for {name}, which uses {listener.protocol.name}")
     return connected(listener.address, timeout_s, login)

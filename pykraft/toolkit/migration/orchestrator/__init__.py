@@ -14,8 +14,8 @@ These invariants hold:
 
 * The next step depends only on the observed state, so an interrupted run resumes where the cluster is.
   `actions.last_change` keeps the restart that is under way in ZooKeeper. A later run does not know what is only in
-  memory: the runner's count of attempts, the lag timers of `following_check`, and `observation.discarded_logs`. So it
-  may wait again, or repeat a restart.
+  memory: the runner's count of attempts, the lag timers and proofs of `following_check`, and
+  `observation.discarded_logs`. So it may wait again, or repeat a proof or a restart.
 * Every stop of a running node passes `decisions.gates`, also when it is repeated or resumed. The exception is a
   rollback's stop of controllers that do not control the cluster.
 * `coordination.lock` admits one orchestrator at a time.

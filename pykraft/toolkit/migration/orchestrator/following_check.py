@@ -1,10 +1,14 @@
-"""Queries the brokers at each poll during dual write, and keeps the time since which each of them lags."""
+"""Queries the brokers at each poll during dual write, and keeps the time since which each of them lags.
+
+The status and `run` share this check. Only `run` calls `prove`, which changes the cluster.
+"""
 
 from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Final, NamedTuple
 
@@ -16,6 +20,8 @@ from pykraft.common.polling import async_poll
 from pykraft.common.wording import some
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
+from pykraft.toolkit.migration.orchestrator.actions.probe_topic import probe_topic
 from pykraft.toolkit.migration.orchestrator.behaviour_check import advertised_listeners
 from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, NodeState, without_effect
 from pykraft.toolkit.migration.orchestrator.observation import following, rollback_risks
@@ -24,6 +30,7 @@ from pykraft.toolkit.migration.orchestrator.observation.following import Followi
 from pykraft.toolkit.migration.orchestrator.observation.partitions import Partition
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
 from pykraft.toolkit.migration.progress.status import StatusFacts
+from pykraft.toolkit.migration.progress.status_facts import WATCH_INTERVAL_S
 from pykraft.zookeeper.port import ZooKeeperPort
 
 CONCURRENT_QUERIES_MAX: Final = 10
@@ -31,6 +38,8 @@ PARTITIONS_IN_FLIGHT_MAX: Final = 30_000
 """The approximate limit on partitions in concurrent broker queries, to bound memory and avoid timeouts."""
 SYMPTOMS_MAX: Final = 100
 """The maximum number of signs of metadata lag that are kept per broker. The oldest are kept."""
+PROOF_PAUSE_S: Final = 30.0
+"""The pause after a proof that has left a doubt or has failed. It doubles each time, until the next election."""
 NO_NEWS: Final = "no leader is known to have changed since this controller took over"
 
 
@@ -64,6 +73,17 @@ class _UpToDate(NamedTuple):
     offset: int
 
 
+@dataclass
+class _Proofs:
+    """What the probe topics have shown under one active controller. They are deleted, so the log no longer shows it."""
+
+    proven: set[int] = field(default_factory=set)
+    refuted: dict[int, Symptom] = field(default_factory=dict)
+    obstacle: str = ""
+    due_s: float = -math.inf
+    pause_s: float = PROOF_PAUSE_S
+
+
 class FollowingCheck:
     """Checks that the brokers get metadata from the active controller. `brokers` creates the client for queries."""
 
@@ -73,6 +93,65 @@ class FollowingCheck:
         self._leader_epoch = -1
         self._since_s: dict[int, dict[Symptom, float]] = {}
         self._up_to_date: dict[int, _UpToDate] = {}
+        self._proofs = _Proofs()
+
+    async def of_status(
+        self, read: Callable[[], Awaitable[StatusFacts]], port: ZooKeeperPort, report: Callable[[str], None]
+    ) -> Following:
+        """Check the unfenced brokers without a plan. A lag is watched for as long as one may be normal.
+
+        `read` returns the present status. Raises NodeRequestError, ZnodeError, ZooKeeperError.
+        """
+
+        async def check() -> Following:
+            status = await read()
+            nodes = [
+                NodeState(broker.id, Kind.BROKER, Mode.MIGRATION if broker.is_migrating_zk_broker else Mode.KRAFT)
+                for broker in status.image.brokers.values()
+                if not broker.fenced
+            ]
+            state = ClusterState(nodes=nodes, status=status, zookeeper=status.zookeeper)
+            return (await self.added_to(state, port, (), KafkaConfig.of({}), forward=True)).following
+
+        if not (found := await check()).lags or found.cut_off:
+            return found
+        limit_s = self._limits.cut_off_s
+        report(f"broker {some(found.lags)} lags behind the controller: watching for up to {limit_s:g} s")
+        return await async_poll(check, limit_s, until=lambda now: not now.lags, interval_s=WATCH_INTERVAL_S)
+
+    async def prove(
+        self, state: ClusterState, port: ZooKeeperPort, log: LeadersLog, warn: Callable[[str], None]
+    ) -> None:
+        """Create a topic, see which of the provable brokers learn of it, and delete it. Later polls have the result.
+
+        Raises ZnodeError, ZooKeeperError.
+        """
+        assert state.status is not None
+        proofs, doubted = self._proofs, state.following.provable
+        brokers = self._brokers(await advertised_listeners(port, state, {}))
+        unfenced = sum(not broker.fenced for broker in state.status.image.brokers.values())
+        proofs.refuted, proofs.obstacle = {}, ""
+        try:
+            async with probe_topic(log, unfenced, warn) as name:
+                status = replace(state.status, image=await log.image())
+                if name not in status.image.topics_by_name:
+                    raise NodeRequestError(f"the metadata log lacks the new topic {name}")
+                reports = await async_poll(
+                    partial(self._reports, brokers, status, dict.fromkeys(doubted, (name,))),
+                    self._limits.cut_off_s,
+                    until=lambda found: not any(each.symptoms for each in found.values()),
+                )
+        except NodeRequestError as error:
+            reports, proofs.obstacle = {}, f"a new topic could not prove it: {error}"
+        for broker_id, report in reports.items():
+            if report.symptoms:
+                proofs.refuted[broker_id] = Symptom(report.symptoms[0].link, "has not learned of a new topic")
+            elif report.gap:
+                proofs.obstacle = report.gap
+            else:
+                proofs.proven.add(broker_id)
+        if not doubted <= proofs.proven:
+            proofs.due_s, proofs.pause_s = trio.current_time() + proofs.pause_s, 2 * proofs.pause_s
 
     async def added_to(
         self,
@@ -96,7 +175,7 @@ class FollowingCheck:
             return state
         if status.leader_epoch != self._leader_epoch:
             self._leader_epoch = status.leader_epoch
-            self._since_s, self._up_to_date = {}, {}
+            self._since_s, self._up_to_date, self._proofs = {}, {}, _Proofs()
         restarting = {node.node_id for node in nodes if node.mode is Mode.KRAFT or node in repeated}
         brokers = self._brokers(await advertised_listeners(port, state, dict.fromkeys(restarting, Mode.KRAFT)))
         sample = following.sampled_topics(status)
@@ -104,7 +183,7 @@ class FollowingCheck:
         needs_all_topics = not forward and (not restarting or any(report.symptoms for report in reports.values()))
         if needs_all_topics and len(status.image.topics_by_name) > len(sample):
             reports = await self._complete_reports(brokers, status, reports, sample)
-        found = self._following(nodes, reports)
+        found = self._following(nodes, reports, self._proofs if forward else _Proofs())
         if forward or not found.lags:
             return replace(state, following=found)
         views = {broker_id: report.view for broker_id, report in reports.items() if report.view is not None}
@@ -197,7 +276,7 @@ class FollowingCheck:
                 nursery.start_soon(query, broker_id)
         return dict(sorted(reports.items()))
 
-    def _following(self, nodes: Sequence[NodeState], reports: Mapping[int, _Report]) -> Following:
+    def _following(self, nodes: Sequence[NodeState], reports: Mapping[int, _Report], proofs: _Proofs) -> Following:
         now_s = trio.current_time()
         self._since_s = {
             broker_id: {symptom: self._since_s.get(broker_id, {}).get(symptom, now_s) for symptom in report.symptoms}
@@ -212,10 +291,15 @@ class FollowingCheck:
                 lasted_s = now_s - since_s[oldest]
                 limit_s = self._limits.starting_s if node.is_starting else self._limits.cut_off_s
                 lags[node.node_id] = Lag(oldest, lasted_s >= limit_s, lasted_s >= self._limits.beyond_doubt_s)
-            elif not report.is_proven:
-                unproven[node.node_id] = report.gap or NO_NEWS
+            elif report.is_proven or node.node_id in proofs.proven:
+                continue
+            elif node.node_id in proofs.refuted and now_s < proofs.due_s:
+                lags[node.node_id] = Lag(proofs.refuted[node.node_id], is_cut_off=True)
+            else:
+                unproven[node.node_id] = report.gap or proofs.obstacle or NO_NEWS
+        provable = frozenset(each for each in unproven if reports[each].view is not None and now_s >= proofs.due_s)
         unqueried = {broker_id: report.gap for broker_id, report in reports.items() if report.gap}
-        return Following(lags=lags, unproven=unproven, unqueried=unqueried)
+        return Following(lags=lags, unproven=unproven, unqueried=unqueried, provable=provable)
 
 
 def _followers(state: ClusterState) -> list[NodeState]:
@@ -255,7 +339,7 @@ async def _report(
     """
     try:
         view = await brokers.view(broker_id, topics)
-        gap = f"the plan's login may not describe {some(sorted(view.hidden))}" if view.hidden else ""
+        gap = f"pykraft's login may not describe {some(sorted(view.hidden))}" if view.hidden else ""
     except NodeRequestError as error:
         view, gap = None, str(error)
     found = following.symptoms(status, broker_id, view, topics)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -17,6 +18,7 @@ from pykraft.common.formats import FormatVersionError
 from pykraft.errors import is_expected
 from pykraft.toolkit.migration.findings import Finding, Severity, blockers
 from pykraft.toolkit.migration.orchestrator.actions.managed_node import CommandError
+from pykraft.toolkit.migration.orchestrator.actions.probe_topic import PREFIX as PROBE_PREFIX
 from pykraft.toolkit.migration.orchestrator.behaviour_check import Occasion
 from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
 from pykraft.toolkit.migration.orchestrator.decisions.backlog import BacklogTrend
@@ -35,13 +37,14 @@ from pykraft.toolkit.migration.orchestrator.decisions.steps import (
     next_step,
     warnings,
 )
-from pykraft.toolkit.migration.orchestrator.decisions.waits import Wait
+from pykraft.toolkit.migration.orchestrator.decisions.waits import Wait, listed
 from pykraft.toolkit.migration.orchestrator.executor import Executor
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode
 from pykraft.toolkit.migration.orchestrator.progress import Progress, Reporter, as_warning
 from pykraft.toolkit.migration.progress.slow_reads import reuse_s
 from pykraft.toolkit.migration.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.znodes import ZnodeError
 
 POLL_INTERVAL_S: Final = 1.0
 REUSE_AFTER_S: Final = 10.0
@@ -153,6 +156,8 @@ async def dry_run(cluster: PlannedCluster, phases: Sequence[Phase]) -> DryRun:
     reasons += [each for each in later if each not in reasons]
     if step.action is Action.UNREGISTER:
         found.append(f"the run will {_unregistering(step)}")
+    if step.doubted:
+        found.append(f"the run will {_proving(step)}")
     is_first = phases is not ROLLBACK and all(node.mode is Mode.ZOOKEEPER for node in state.nodes)
     if is_first or (phases is not ROLLBACK and _occasion(step, phases) is not None):
         try:
@@ -168,6 +173,13 @@ async def dry_run(cluster: PlannedCluster, phases: Sequence[Phase]) -> DryRun:
 
 def _unregistering(step: Step) -> str:
     return f"unregister broker {', '.join(map(str, step.removed))}, which is not in the plan and has no replicas"
+
+
+def _proving(step: Step) -> str:
+    return (
+        f"create an empty topic {PROBE_PREFIX}… and delete it again, to prove that broker {listed(step.doubted)}"
+        " follows the controller"
+    )
 
 
 def _occasion(step: Step, phases: Sequence[Phase]) -> Occasion | None:
@@ -330,6 +342,9 @@ class Runner:
                     return Outcome.NOT_APPROVED
                 progress_s = trio.current_time()  # The approval may have taken a long time: poll again.
                 self._is_reviewed &= progress_s - now_s < REVIEW_FRESH_S
+            elif step.doubted:
+                await self._prove(step)
+                ready_s = None  # The brokers get time to delete the topic's replicas.
             elif not is_fetched and not await self._executor.prepare(step):
                 is_fetched = True  # The node's file has changed: check it in another poll.
             else:
@@ -431,6 +446,17 @@ class Runner:
             return Outcome.DIFFERS
         self._is_reviewed = True
         return None
+
+    async def _prove(self, step: Step) -> None:
+        """Get the proof that `step` needs. The next poll has the result, or the error that has prevented it."""
+        cluster, progress = self._cluster, self._progress
+        assert cluster.following is not None
+        assert cluster.state is not None
+        assert cluster.log is not None
+        progress.report(_proving(step))
+        with suppress(ZnodeError, ZooKeeperError), progress.meanwhile("the brokers are asked for the new topic"):
+            port = await cluster.connected()
+            await cluster.following.prove(cluster.state, port, cluster.log, lambda text: progress.warn([text]))
 
     def _defer_repeat(self, step: Step) -> Step:
         """Turn the retry of a restart into a WAIT if the previous attempt may still succeed, or no attempts are left.
@@ -548,7 +574,8 @@ class Runner:
         if step.node is None:
             return _unregistering(step) if step.action is Action.UNREGISTER else _TEXTS[step.action]
         settings = self._cluster.differences(step.node.node_id, step.mode)
-        return NodeChange(step.phase, step.node, step.mode, settings).description
+        proof = [f"before that, {_proving(step)}"] if step.doubted else []
+        return NodeChange(step.phase, step.node, step.mode, [*settings, *proof]).description
 
     def _approval_key(self, step: Step) -> tuple[str, int | None, bool]:
         """Return what one approval covers: a whole phase, or one restart of a node in a phase."""

@@ -38,16 +38,19 @@ async def with_protection_checked(
     is_before_copy = facts.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
     if not (is_copied or is_before_copy) or has_wrong_zookeeper(facts):
         return facts
+    missing = missing_settings(
+        (),
+        has_authorizer=await _brokers_have_authorizer(facts, log, port),
+        has_acl_znodes=bool(facts.image.acls) or (port is not None and await has_acl_znodes(port)),
+        has_protected_znodes=port is not None and await protection_of_brokers(port) is not None,
+    )
+    if not missing:
+        return facts
     async with log.search.connected(CONTROLLER_TIMEOUT_S) as (node, quorum):
         given = await _described_keys(node, quorum.leader_id)
         if given is None:
             given = await _evident_keys(node, port)
-    missing = missing_settings(
-        given,
-        has_authorizer=AUTHORIZER.key not in given and await _brokers_have_authorizer(facts, log, port),
-        has_acl_znodes=bool(facts.image.acls) or (port is not None and await has_acl_znodes(port)),
-        has_protected_znodes=port is not None and await protection_of_brokers(port) is not None,
-    )
+    missing = [each for each in missing if each.key not in given]
     found = acceptances.apply(
         blocker(PROTECTION_CODES[each.key], "the active controller", each.problem, each.remedy) for each in missing
     )

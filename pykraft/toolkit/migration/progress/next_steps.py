@@ -40,7 +40,7 @@ IF_WRITES_ARE_REJECTED: Final = (
 )
 _PROVE_DUAL_WRITE: Final = (
     "before each restart, prove that dual write works: set a topic's config to a new value, and go on only if"
-    " `pykraft migration status` for this cluster then says `on track`"
+    " `pykraft migration status` for this cluster then says `on track`, and has checked that the brokers follow"
 )
 
 
@@ -84,7 +84,7 @@ def into_kraft_mode(brokers: Sequence[int]) -> Steps:
         "  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer (if it has an authorizer)",
         "  without broker.id, zookeeper.*, inter.broker.protocol.version, control.plane.listener.name",
         "  with controller.quorum.voters, controller.listener.names and listener.security.protocol.map as they are",
-        f"{_BETWEEN_RESTARTS}, and the active controller logs no failed LeaderAndIsr or UpdateMetadata",
+        _BETWEEN_RESTARTS,
     )
 
 

@@ -213,6 +213,10 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The findings about the changes that Kafka's nodes get wrong, as far as they were checked."""
     unchecked_brokers: Sequence[int] = ()
     """The brokers that must discard their metadata logs before KRaft mode; empty if the operator accepts the risk."""
+    not_following: str = ""
+    """Which brokers were seen to lag behind the active controller, with the remedy, unless that is accepted."""
+    following_doubt: str = ""
+    """Which brokers are not known to follow the active controller, and how to find out."""
     accepts: Callable[[str], bool] = lambda _: False
     """Tells whether the operator has accepted an id."""
 
@@ -751,6 +755,10 @@ def _progress_of_dual_write(facts: StatusFacts) -> _Result:
             f" API{repairs}. A controller failover removes any difference that is left."
             f" {next_steps.FAILOVER}{not_compared}"
         )
+    if facts.not_following:
+        return _blocked(facts.not_following)
+    if facts.following_doubt:
+        not_compared += f". Not checked: {facts.following_doubt}"
     lag = f"{facts.unwritten} records behind"
     if facts.has_timed_out:
         return _unknown(f"ZooKeeper is {lag}, and the time ended before its znodes were compared with the log")

@@ -9,11 +9,15 @@ import json
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.broker.controller_client.identity import BrokerIdentity
 from pykraft.core.controller.releases import Release
+from pykraft.core.raft.requests import fetch
+from pykraft.core.raft.voter_set import ReplicaKey
 from pykraft.lab.ports import HOST
 from pykraft.protocol.api import ApiKey, request_class, response_class
 from pykraft.protocol.frame import decode_request, encode_response
@@ -275,6 +279,14 @@ class Cluster:
             elif is_registered and known.fenced:
                 await self.quorum.send(identity.heartbeat_request())
         await self._expand_isr()
+
+    async def fetch_log(self):
+        """Let each running broker that has joined the migration fetch the metadata log, as a real one does."""
+        image = self.quorum.image
+        log = SimpleNamespace(end_offset=image.offset + 1, last_epoch=image.epoch)
+        for broker_id in (each for each, mode in self.modes.items() if mode != "zookeeper"):
+            request = fetch(None, ReplicaKey(broker_id), self.quorum.facts.leader_epoch, log, None)
+            await self.quorum.ask(replace(request, max_wait_ms=0))
 
     async def _expand_isr(self):
         state = self._probe

@@ -100,6 +100,10 @@ class Quorum:
             await self.settle()
         return response
 
+    async def ask(self, request):
+        """Send the leader a request that changes no metadata."""
+        return await self._send(self.leader, request)
+
     async def idle(self, records):
         """Append `records` records that change nothing, to simulate an idle controller's periodic NoOpRecords."""
         request = ControllerRegistrationRequestData(OBSERVER_ID, bytes(16), True, [Listener("CONTROLLER", HOST, 1)])

@@ -245,6 +245,7 @@ class _StatusChecker:
         """
         if self._quorum.leader is None:
             return None
+        await self._cluster.fetch_log()
         words = ["--bootstrap-controller", ",".join(self._quorum.addresses), "--zookeeper", "zk", "--json", *options]
         if self._deletes_segments:  # Constant trimming would bring this block back after each advised restart.
             words += "--accept", "not-compared:replayed-log"

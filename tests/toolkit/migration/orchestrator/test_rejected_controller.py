@@ -7,10 +7,12 @@ import pytest
 
 from pykraft.testing import kafka_migration
 from pykraft.testing.migration.handle import LINES_SHOWN_MAX, stages_of
-from pykraft.toolkit.migration.orchestrator.decisions.steps import ROLLBACK_GOAL
+from pykraft.toolkit.migration.orchestrator.actions.probe_topic import PREFIX
+from pykraft.toolkit.migration.orchestrator.decisions.steps import GOALS, ROLLBACK_GOAL
+from pykraft.toolkit.migration.orchestrator.observation.following import UNPROVEN_ID
 from pykraft.toolkit.migration.orchestrator.plans.node_files import NodeFile
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
-from pykraft.toolkit.migration.orchestrator.runner import Outcome
+from pykraft.toolkit.migration.orchestrator.runner import Outcome, dry_run
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.port import ANY_VERSION, Create, SetData
 from pykraft.zookeeper.znodes import encode_config
@@ -52,7 +54,7 @@ def reach(m, goal, accept=()):
     assert outcome is Outcome.REACHED, lines
 
 
-def stops(m, goal, reason):
+def stops(m, goal, reason, accept=()):
     """Rerun the orchestrator until it times out with `reason` in its output, and return the end of that output.
 
     Several runs may be needed, because an earlier step can time out on a slow machine.
@@ -60,7 +62,7 @@ def stops(m, goal, reason):
     errors = []
 
     def has_stopped():
-        outcome, lines = run(m, goal, timeout_s=1.5)
+        outcome, lines = run(m, goal, timeout_s=1.5, accept=accept)
         assert outcome is Outcome.TIMED_OUT
         errors.append("\n".join(lines[-LINES_SHOWN_MAX:-1]))
         return reason in errors[-1]
@@ -106,16 +108,56 @@ def test_the_migration_waits_if_brokers_reject_the_controller_unless_the_operato
 
 
 @pytest.mark.parametrize("apis", [("LeaderAndIsr", "UpdateMetadata"), ("LeaderAndIsr",)], ids="+".join)
-def test_the_migration_stops_after_one_broker_restart_if_brokers_reject_a_restarted_controller(m, caplog, apis):
+def test_no_broker_restarts_if_brokers_reject_a_restarted_controller(m, apis):
     reach(m, "dual-write")
     reject(m, apis)
     m.controller.restart()
-    stops(m, "kraft-brokers", LINK)
-    assert caplog.text.index("not checked") < caplog.text.index("restart broker 1 in KRaft mode")
-    assert modes(m) == ["kraft", "migration"]
-    assert all(broker.is_running for broker in m.brokers)
+    assert "not-following:3000" in stops(m, "kraft-brokers", LINK, accept=[UNPROVEN_ID])
+    assert (modes(m), topics(m)) == (["migration", "migration"], ["orders"])
     reach(m, ROLLBACK_GOAL)
     assert modes(m) == ["zookeeper", "zookeeper"]
+
+
+def topics(m):
+    return m.controller.read(lambda image: sorted(image.topics_by_name))
+
+
+def fail_over(m):
+    reach(m, "dual-write")
+    m.controller.restart()
+    m.controller.migration.wait("DUAL_WRITE", timeout_s=60)
+
+
+def test_after_a_failover_a_run_gets_the_proof_that_its_dry_run_announces(m):
+    fail_over(m)
+    reach(m, "dual-write")
+    dry = stages_of(m)._with_cluster(lambda cluster: dry_run(cluster, GOALS["kraft-brokers"]))
+    assert (dry.waiting_for, PREFIX in str(dry), m.controller.requests("CreateTopics")) == ([], True, [])
+    outcome, lines = run(m, "kraft-brokers")
+    assert (outcome, "not checked" in "".join(lines)) == (Outcome.REACHED, False)
+    assert (len(m.controller.requests("CreateTopics")), topics(m), m.zk_diff(timeout_s=60)) == (1, ["orders"], [])
+
+
+def test_the_fixture_only_names_a_doubt(m, caplog):
+    fail_over(m)
+    m.advance("kraft-brokers")
+    assert ("not checked" in caplog.text, m.controller.requests("CreateTopics")) == (True, [])
+
+
+def test_a_run_that_may_not_create_a_topic_waits_under_its_own_id(m):
+    fail_over(m)
+    m.controller.on("CreateTopics", error="POLICY_VIOLATION", times=None)
+    assert "POLICY_VIOLATION" in stops(m, "kraft-brokers", UNPROVEN_ID)
+    assert modes(m) == ["migration", "migration"]
+    reach(m, "kraft-brokers", accept=[UNPROVEN_ID])
+
+
+def test_a_run_names_the_topic_that_it_may_not_delete(m):
+    fail_over(m)
+    m.controller.on("DeleteTopics", error="TOPIC_DELETION_DISABLED")
+    outcome, lines = run(m, "kraft-brokers")
+    _, left = topics(m)
+    assert (outcome, left.startswith(PREFIX), left in "".join(lines)) == (Outcome.REACHED, True, True)
 
 
 def test_the_check_for_stale_brokers_is_skipped_after_a_failover_until_the_metadata_changes(m, caplog):

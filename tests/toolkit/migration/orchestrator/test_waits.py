@@ -171,12 +171,15 @@ def test_restarting_a_leader_is_not_advised_if_no_other_broker_can_take_over(fac
     assert Wait.STUCK_ISR not in [reason.kind for reason in step.advice]
 
 
-@pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
-def test_brokers_that_cannot_be_queried_do_not_block_the_next_restart(phases):
+def test_brokers_that_cannot_be_queried_stop_a_run_until_that_is_accepted_and_never_a_rollback():
     gaps = dict.fromkeys([0, 1, 2], "no login")
-    state = in_dual_write(following=Following(unproven=gaps, unqueried=gaps))
-    assert next_step(state, phases).action is Action.CHANGE
-    assert any("not checked" in text for text in warnings(state, phases)) is (phases is FORWARD)
+    following = Following(unproven=gaps, unqueried=gaps)
+    state = in_dual_write(following=following)
+    assert [reason.id for reason in next_step(state, FORWARD).reasons] == ["not-compared:following"]
+    assert next_step(state, ROLLBACK).action is Action.CHANGE
+    state = in_dual_write(following=following, accepts=Acceptances(["not-compared:following"]).accepts)
+    assert next_step(state, FORWARD).action is Action.CHANGE
+    assert any("not checked" in text for text in warnings(state, FORWARD))
 
 
 def test_a_rollback_waits_if_one_broker_gets_no_metadata_updates_and_another_cannot_be_queried():

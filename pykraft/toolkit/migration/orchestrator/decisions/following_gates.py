@@ -10,7 +10,7 @@ from pykraft.toolkit.migration.codes import Code
 from pykraft.toolkit.migration.findings import finding_id
 from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, NodeState
 from pykraft.toolkit.migration.orchestrator.decisions.waits import Reason, Wait, listed
-from pykraft.toolkit.migration.orchestrator.observation.following import FENCED
+from pykraft.toolkit.migration.orchestrator.observation.following import FENCED, UNPROVEN_ID
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
 from pykraft.toolkit.migration.progress.next_steps import repair_by_hand
 from pykraft.toolkit.migration.progress.status import has_claimed_zookeeper, stopped_id, sync_stoppers
@@ -48,6 +48,27 @@ def lag_problems(state: ClusterState) -> Iterator[Reason]:
             check=link.advice,
             id_=id_,
         )
+
+
+def _doubts(state: ClusterState, node: NodeState) -> dict[int, str]:
+    """Return why each broker that would take over from `node` is not known to follow, if the run needs to know that."""
+    unproven = {id_: reason for id_, reason in state.following.unproven.items() if id_ != node.node_id}
+    if state.status is None or not (unproven and state.needs_proof):
+        return {}
+    return {} if state.accepts(finding_id(Code.NOT_FOLLOWING, str(state.status.leader_id))) else unproven
+
+
+def provable_doubts(state: ClusterState, node: NodeState) -> tuple[int, ...]:
+    """Return the brokers about which the run has to get its own proof before it stops the broker `node`."""
+    return tuple(sorted(_doubts(state, node).keys() & state.following.provable))
+
+
+def doubt_problems(state: ClusterState, node: NodeState) -> Iterator[Reason]:
+    """Yield a reason not to stop the broker `node` if no proof can be had that the other brokers follow."""
+    left = {id_: reason for id_, reason in _doubts(state, node).items() if id_ not in state.following.provable}
+    if left and state.status is not None and not state.accepts(UNPROVEN_ID):
+        controller, gap = state.status.leader_id, _first(left.values())
+        yield Wait.UNPROVEN(brokers=listed(left), controller=controller, node=node, gap=gap, id_=UNPROVEN_ID)
 
 
 def rollback_problems(state: ClusterState, node: NodeState) -> Iterator[Reason]:

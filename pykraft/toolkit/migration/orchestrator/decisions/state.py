@@ -113,6 +113,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a rollback has stopped a controller, and has changed no other node since."""
     following: Following = msgspec.field(default_factory=Following)
     """The result of checking whether the brokers follow the active controller."""
+    needs_proof: bool = True
+    """Whether a broker restarts only with a proof that the others follow the controller. A test gets only a warning."""
     file_problems: Callable[[NodeState, Mode], Sequence[Reason]] = lambda _node, _mode: ()
     """Returns the reasons why a node must not get its file for a mode."""
     accepts: Callable[[str], bool] = lambda _: False

@@ -19,9 +19,11 @@ from pykraft.toolkit.migration.findings import Severity, finding_id, shortened
 from pykraft.toolkit.migration.orchestrator.decisions import membership
 from pykraft.toolkit.migration.orchestrator.decisions.advice import advice
 from pykraft.toolkit.migration.orchestrator.decisions.following_gates import (
+    doubt_problems,
     idle_problems,
     idle_warnings,
     lag_problems,
+    provable_doubts,
     rollback_problems,
     unchecked_warnings,
 )
@@ -132,7 +134,8 @@ class Step(msgspec.Struct, frozen=True):
 
     `is_urgent` marks a step that should not be delayed, for example because the cluster has no controller or a node is
     down. `is_new` marks a controller that has not joined this migration yet. `no_effect` says why the last restart or
-    stop of `node` must be repeated. `backlog` counts the partitions that have yet to catch up.
+    stop of `node` must be repeated. `backlog` counts the partitions that have yet to catch up. Before a CHANGE
+    is made, the run has to prove that the `doubted` brokers follow the controller.
     """
 
     action: Action
@@ -148,6 +151,7 @@ class Step(msgspec.Struct, frozen=True):
     wait_s: float = 0.0
     removed: tuple[int, ...] = ()
     backlog: int = 0
+    doubted: tuple[int, ...] = ()
 
     @property
     def discards_log(self) -> bool:
@@ -216,7 +220,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     found += _hazard_warnings(state, step)
     found += _copy_warnings(state, phases)
     stops_a_node = step.action is Action.CHANGE and step.node is not None and step.node.runs
-    if stops_a_node or (step.action is Action.DONE and BEGIN_DUAL_WRITE in phases):
+    if (stops_a_node and not step.doubted) or (step.action is Action.DONE and BEGIN_DUAL_WRITE in phases):
         found += unchecked_warnings(state, step.node)
     has_kraft_broker = any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in state.nodes)
     if stops_a_node and step.node is not None and step.phase == LAST_REVERSIBLE and not has_kraft_broker:
@@ -382,6 +386,8 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
         reasons = (*stop_problems(state, node, phase.mode, state.following.cut_off), *rollback_problems(state, node))
     elif node.kind is Kind.BROKER:
         reasons = (*lag_problems(state), *stop_problems(state, node, phase.mode))
+        reasons = reasons or tuple(doubt_problems(state, node))
+        change = msgspec.structs.replace(change, doubted=provable_doubts(state, node))
     else:
         reasons = stop_problems(state, node, phase.mode)
     # Do not begin if partitions without a spare replica would block a later broker's restart.
@@ -393,7 +399,7 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
     if phase in (BROKERS_TO_KRAFT, DISCARD_LOG):
         reasons += hazard_problems(state)
     reasons += tuple(Wait.FINDING(finding=each) for each in state.blockers)
-    return Step(Action.WAIT, phase.name, reasons=reasons) if reasons else change
+    return Step(Action.WAIT, phase.name, reasons=reasons, doubted=change.doubted) if reasons else change
 
 
 def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Phase, NodeState] | None:

@@ -228,6 +228,12 @@ class Wait(Enum):
         _REPAIR_OR_ROLL_BACK,
         code=Code.NOT_FOLLOWING,
     )
+    UNPROVEN = _Row(
+        "nothing shows that broker {brokers} follows controller {controller}, so {node} is not restarted: {gap}",
+        "give the plan a `broker_command_config` with which this host may describe all topics at every broker. If it"
+        " has one, create a topic with a new name and no configs",
+        code=Code.NOT_COMPARED,
+    )
     NOT_CLAIMED = _Row(
         "controller {controller} has not taken over in ZooKeeper since its election",
         f"if that lasts, {Link.CONTROLLER_TO_ZOOKEEPER.advice}",

@@ -19,6 +19,8 @@ import msgspec
 
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import PartitionRegistration
+from pykraft.toolkit.migration.codes import Code
+from pykraft.toolkit.migration.findings import finding_id
 from pykraft.toolkit.migration.orchestrator.observation.broker_views import BrokerView, PartitionView
 from pykraft.toolkit.migration.progress.links import Link
 from pykraft.toolkit.migration.progress.status import StatusFacts, has_claimed_zookeeper
@@ -57,7 +59,8 @@ class Lag(NamedTuple):
 class Following(msgspec.Struct, frozen=True, kw_only=True):
     """The result of checking whether each broker receives metadata from the active controller.
 
-    `unproven` and `unqueried` map broker ids to the reason why the check was inconclusive or impossible.
+    `unproven` and `unqueried` map broker ids to the reason why the check was inconclusive or impossible. `provable`
+    has the unproven brokers about which a new topic would tell now.
 
     `at_risk` and `outages` are set only in a rollback. `at_risk` maps partitions to the broker whose messages the next
     leader may lack. `outages` maps each KRaft-mode broker to the partitions that become unwritable if it stops.
@@ -66,6 +69,7 @@ class Following(msgspec.Struct, frozen=True, kw_only=True):
     lags: Mapping[int, Lag] = {}
     unproven: Mapping[int, str] = {}
     unqueried: Mapping[int, str] = {}
+    provable: frozenset[int] = frozenset()
     at_risk: Mapping[str, int] = {}
     outages: Mapping[int, Sequence[str]] = {}
 
@@ -73,6 +77,9 @@ class Following(msgspec.Struct, frozen=True, kw_only=True):
     def cut_off(self) -> set[int]:
         return {broker_id for broker_id, lag in self.lags.items() if lag.is_cut_off}
 
+
+UNPROVEN_ID: Final = finding_id(Code.NOT_COMPARED, "following")
+"""The id with which an operator accepts a restart without a proof that the other brokers follow the controller."""
 
 FENCED: Final = Symptom(Link.BROKER_TO_CONTROLLER, "is fenced")
 _NOT_FETCHING: Final = Symptom(Link.BROKER_TO_CONTROLLER, "has not fetched the metadata log from this controller")
