@@ -6,6 +6,7 @@ import logging
 from typing import Final
 
 from pykraft.core.controller.configs.controller_config import ControllerConfig
+from pykraft.core.controller.kafka_bugs import imitated_version
 from pykraft.core.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.server.events import Emit
 
@@ -35,4 +36,4 @@ def reporting_differences(config: ControllerConfig, emit: Emit) -> DifferencePol
             logged_spellings.add(subject)
         emit("kafka_problem_avoided", problem=name, subject=subject, consequence=consequence)
 
-    return DifferencePolicy(config.like_kafka, report)
+    return DifferencePolicy(config.like_kafka, report, imitated_version(config.release_name))

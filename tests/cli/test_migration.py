@@ -261,6 +261,8 @@ def test_status_reports_the_state_of_every_migration_stage(run: Run, zookeeper: 
         assert (code, stages(printed)["dual-write"]) == (1, "blocked"), "the claim is that of an earlier leader"
         claim = json.loads(controller_znode(NODE_ID, controller.read(lambda image: image.epoch)))
         zookeeper.set("/controller", json.dumps(claim | {"timestamp": str(time.time_ns() // 1_000_000)}))
+        stored = json.loads(migration_znode(2)) | {"kraft_controller_epoch": claim["kraftControllerEpoch"]}
+        zookeeper.set("/migration", json.dumps(stored))
         code, printed = run(*status, "--zookeeper", "zk", "--json", "--max-lag", "1")
         found = json.loads(printed)
         assert (code, found["verdict"]) == (0, "on track")

@@ -6,6 +6,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
+from pykraft.core.controller.kafka_bugs import Bug
 from pykraft.core.controller.migration_differences import Difference
 from tools.generators import page_parts
 from tools.generators.page_parts import table
@@ -31,10 +32,13 @@ def render(page: str) -> str:
             rows["timing" if entry.consequence else "not reproduced"].append((*row, entry.not_reproduced))
         elif entry.consequence:
             mark = " This is *ordinary*." * entry.is_ordinary
+            mark += "".join(f" {bug.value.issue} is {bug.value.fix}." for bug in entry.bugs)
             consequence = f"{entry.consequence[0].upper()}{entry.consequence[1:]}.{mark}"
             rows["guards" if entry.is_guard else "problems"].append((*row, consequence))
         else:
             rows["others"].append(row)
+    bugs = [(each.value.issue, each.value.effect, each.value.fix, each.value.remedy) for each in Bug]
+    page = page_parts.put(page, "bugs", table("issue | bug | release | what to do", bugs))
     for part, header in HEADERS.items():
         page = page_parts.put(page, part, table(header, rows[part]))
     return page

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, NamedTuple
 
+from pykraft.core.controller.kafka_bugs import DEFAULT_VERSION, Bug, Version
 from pykraft.errors import PykraftError
 
 
@@ -22,6 +23,7 @@ class Entry(NamedTuple):
     `like_kafka` does not reproduce that behaviour, in which case it is reported in both modes. `is_guard` marks a
     protection against an operator's mistake. `is_ordinary` marks a problem that the ordinary steps of a migration
     cause, such as a restart or a rollback, or that depends on the timing of those steps.
+    `bugs` are Kafka's reports of the problem.
     """
 
     kafka: str
@@ -30,6 +32,7 @@ class Entry(NamedTuple):
     not_reproduced: str = ""
     is_guard: bool = False
     is_ordinary: bool = False
+    bugs: tuple[Bug, ...] = ()
 
     @property
     def fails_a_test(self) -> bool:
@@ -79,6 +82,13 @@ class Difference(Enum):
         " and other topics, configs and ACLs are written.",
         "neither ZooKeeper nor the ZooKeeper-mode brokers get the change before the next controller failover",
     )
+    LOST_RESPONSE = Entry(
+        "If ZooKeeper applies the claim or a write of `/migration` and the response is lost, each retry fails.",
+        "The outcome is read back.",
+        _UNTIL_FAILOVER,
+        is_ordinary=True,
+        bugs=(Bug.LOST_WRITE_RESPONSE, Bug.LOST_CLAIM_RESPONSE),
+    )
     LAST_QUOTA = Entry(
         "Removing the last quota of a client id, of a user's client id or of an IP address is not written.",
         "The entity gets an empty config.",
@@ -126,6 +136,7 @@ class Difference(Enum):
         "The znodes are created.",
         _STALLED,
         is_ordinary=True,
+        bugs=(Bug.MISSING_PARTITION,),
     )
     TOPIC_LOST_IN_SYNC = Entry(
         "A new controller that finds an older topic of the same name in ZooKeeper deletes the znodes of both.",
@@ -150,6 +161,7 @@ class Difference(Enum):
         "partitions can get no new leader after a rollback, unless it raises /controller_epoch to the quorum's epoch",
         is_guard=True,
         is_ordinary=True,
+        bugs=(Bug.PARTITION_EPOCH,),
     )
     LEFTOVER_MIGRATION = Entry(
         "With an empty disk and the `/migration` of an earlier attempt, it claims ZooKeeper and skips the copy.",
@@ -163,6 +175,7 @@ class Difference(Enum):
         "It takes that claim for its own.",
         f"{_NO_CONTROLLER} until /controller is deleted or the quorum elects again",
         is_guard=True,
+        bugs=(Bug.LOST_CLAIM_RESPONSE,),
     )
     ROLLED_BACK = Entry(
         "With its old disk and `/migration`, it resumes dual write although a broker has been the controller since.",
@@ -183,12 +196,20 @@ class Difference(Enum):
         "The controller exits, and names these brokers.",
         "the migration is finalized for good, and a ZooKeeper-mode broker that still runs gets no more metadata",
         is_guard=True,
+        bugs=(Bug.EARLY_FINALIZATION,),
     )
     CHANGED_MIGRATION = Entry(
         "Every write fails once another client has written or deleted `/migration`.",
         "`/migration` is written again.",
         _UNTIL_FAILOVER,
         is_guard=True,
+    )
+    EMPTY_MIGRATION = Entry(
+        "It cannot read a `/migration` without data.",
+        "The znode gets its initial content.",
+        "the copy does not begin until the znode is deleted",
+        is_guard=True,
+        bugs=(Bug.EMPTY_MIGRATION,),
     )
     LEFTOVER_CONFIG = Entry(
         "If it creates a topic in ZooKeeper whose config znode exists, it loses track of the version of `/migration`.",
@@ -318,8 +339,8 @@ class Difference(Enum):
         not_reproduced=_RACE,
     )
     INTERRUPTED_WRITE = Entry(
-        "A crash or a lost response in the middle of the claim, the copy or a write can stop dual write, as can the"
-        " half-written topic that it leaves.",
+        "A crash in the middle of the claim, the copy or a write can stop dual write, as can the half-written topic"
+        " that it leaves.",
         "Every step can be repeated.",
         "dual write can stop, so that ZooKeeper-mode brokers get no more metadata",
         not_reproduced=_RACE,
@@ -354,10 +375,12 @@ class DifferencePolicy:
     """Chooses between Kafka's and pykraft's behaviour where their migrations differ.
 
     `on_avoided` is called with each Kafka problem that was avoided, and with the entity that it would have affected.
+    `version` is the release of Kafka that is meant.
     """
 
     like_kafka: bool = False
     on_avoided: Callable[[Difference, str], None] = lambda difference, subject: None
+    version: Version = DEFAULT_VERSION
 
     def as_kafka(self, difference: Difference, subject: str | None = None) -> bool:
         """Return whether to behave as Kafka's controller does in the situation that `difference` describes.
@@ -365,6 +388,8 @@ class DifferencePolicy:
         If Kafka's behaviour would cause a problem now, pass the affected entity as `subject`, such as `topic orders`.
         Unless `like_kafka` is set, the problem is then reported to `on_avoided`.
         """
+        if (bugs := difference.value.bugs) and not any(bug.value.affects(self.version) for bug in bugs):
+            return False
         if subject is not None and not self.like_kafka:
             self.on_avoided(difference, subject)
         return self.like_kafka and not difference.value.not_reproduced

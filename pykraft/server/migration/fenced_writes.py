@@ -134,7 +134,11 @@ class MigrationZooKeeper:
         for _attempt in range(ATTEMPTS_MAX):
             found, *results = await get_data_many(self._port, [paths.MIGRATION, *others])
             if isinstance(found, DataResult):
-                return state_from(found), results
+                if found.data is not None or self.imitation.fails_on_empty_migration():
+                    return state_from(found), results
+                ops = [SetData(paths.MIGRATION, initial.encode(), found.stat.version)]
+                require_applied("writing", ops, await self._port.multi(ops))
+                continue
             if found.code is not ZkCode.NO_NODE:
                 raise RequestFailedError(found.code, "reading", paths.MIGRATION)
             try:
@@ -196,6 +200,7 @@ class MigrationZooKeeper:
         else:
             self.imitation.on_claim_sent(state.kraft_controller_epoch)
             outcome = claim_result(plan, await port.multi(plan.ops), state)
+            self.imitation.on_response()
             if isinstance(outcome, ClaimRefusal):
                 return outcome
             claimed = outcome

@@ -25,6 +25,7 @@ class KafkaImitation:
         self._differences = differences
         self._claimed_kraft_epoch: int | None = None
         """The KRaft epoch in which this node last tried to claim the controller role in ZooKeeper."""
+        self._lacks_claim_response = False
         self._stored_version: int | None = None
         """The znode version that `/migration` gets if the unacknowledged transaction succeeds, or None."""
         self._version_lost_by: tuple[Difference, str] | None = None
@@ -36,6 +37,10 @@ class KafkaImitation:
     def ignores_rollback(self) -> bool:
         """Return whether to claim the controller role in ZooKeeper even after a rollback, as Kafka does."""
         return self._differences.as_kafka(Difference.ROLLED_BACK, "a migration that was rolled back")
+
+    def fails_on_empty_migration(self) -> bool:
+        """Return whether to fail on a `/migration` without data, instead of giving it its initial content."""
+        return self._differences.as_kafka(Difference.EMPTY_MIGRATION, "a /migration without data")
 
     def ignores_later_epoch(self) -> bool:
         """Return whether to overwrite a `/migration` that a controller of a later epoch has written."""
@@ -56,17 +61,21 @@ class KafkaImitation:
     def on_claim_sent(self, kraft_epoch: int) -> None:
         """Record a new claim of ZooKeeper's controller role, and forget the failures under the previous one."""
         self._claimed_kraft_epoch = kraft_epoch
+        self._lacks_claim_response = True
         self._version_lost_by = None
         self._stored_version = None
 
     def on_claim_found(self, kraft_epoch: int) -> None:
         """Reproduce or report Kafka's problems with a `/controller` znode that already has this node's id and epoch.
 
-        With `like_kafka`, raises ReproducedError if the znode is left from an earlier migration attempt, or if the
-        version of `/migration` is unknown.
+        With `like_kafka`, raises ReproducedError if the znode is left from an earlier migration attempt, if the
+        response to the claim was lost, or if the version of `/migration` is unknown.
         """
         if self._claimed_kraft_epoch != kraft_epoch:
             self._differences.fail_as_kafka(Difference.LEFTOVER_CLAIM, "the /controller of an earlier attempt")
+        elif self._lacks_claim_response:
+            self._lose_version(Difference.LOST_RESPONSE, "a claim whose response was lost")
+            self._lacks_claim_response = False
         elif self._version_lost_by is None:
             self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "an interrupted claim")
         self.require_version()
@@ -80,16 +89,17 @@ class KafkaImitation:
 
     def on_response(self) -> None:
         """Note that the outcome of the last transaction is known."""
+        self._lacks_claim_response = False
         self._stored_version = None
 
     def on_version_read(self, version: int) -> None:
         """Detect from the `version` of `/migration` that a write succeeded although its response was lost.
 
-        Kafka's controller mishandles that case, so it is reported as an avoided problem.
+        Kafka's controller sends that write again, with the old version. With `like_kafka`, raises ReproducedError.
         """
-        if version == self._stored_version:
-            self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "a write whose response was lost")
-        self._stored_version = None
+        is_applied, self._stored_version = version == self._stored_version, None
+        if is_applied:
+            self._lose_version(Difference.LOST_RESPONSE, "a write whose response was lost")
 
     def on_migration_changed(self) -> None:
         """Report that another client wrote or deleted `/migration`. With `like_kafka`, raise ReproducedError."""

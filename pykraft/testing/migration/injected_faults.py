@@ -52,7 +52,8 @@ class InjectedFaults:
         if state.status is None:
             return state
         stands_still = state.status.stands_still and not self._blocks_zookeeper()
-        status = replace(state.status, allows_unready_voters=True, stands_still=stands_still)
+        is_stuck = state.status.is_claim_stuck and not self._blocks_zookeeper()
+        status = replace(state.status, allows_unready_voters=True, stands_still=stands_still, is_claim_stuck=is_stuck)
         return replace(state, status=status, needs_proof=False)
 
     def excuse_lags(self, state: ClusterState, *, forward: bool) -> ClusterState:

@@ -24,6 +24,7 @@ class Code(StrEnum):
     COPY_FAILS = "copy-fails"
     KRAFT_CONTROLLER = "kraft-controller"
     LARGE_ZNODE = "large-znode"
+    LATER_CONTROLLER_EPOCH = "later-controller-epoch"
     NO_BROKERS = "no-brokers"
     NO_CLUSTER_ID = "no-cluster-id"
     NO_CONTROLLER = "no-controller"

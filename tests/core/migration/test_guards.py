@@ -1,5 +1,7 @@
 """The migration's safety checks (guards) are enabled and reported by default, and disabled by `like_kafka`."""
 
+from contextlib import nullcontext
+
 import pytest
 import trio
 
@@ -152,9 +154,7 @@ def test_creating_a_topic_during_the_zookeeper_sync_is_reported_as_a_known_kafka
 
 
 @pytest.mark.parametrize("is_applied", [False, True])
-async def test_an_interrupted_write_is_reported_if_zookeeper_applied_it_even_in_like_kafka_mode(
-    way, told, monkeypatch, is_applied
-):
+async def test_a_lost_response_to_an_applied_write_is_reported_or_reproduced(way, told, monkeypatch, is_applied):
     async def lose_connection(ops):
         monkeypatch.undo()
         if is_applied:
@@ -167,8 +167,9 @@ async def test_an_interrupted_write_is_reported_if_zookeeper_applied_it_even_in_
     monkeypatch.setattr(port, "multi", lose_connection)
     with pytest.raises(ConnectionLossError):
         await zookeeper.write([], state, store=True)
-    await zookeeper.learn_version(state)
-    assert told == (["interrupted-write"] if is_applied else [])
+    with pytest.raises(ReproducedError, match="lost-response") if is_applied and way.like_kafka else nullcontext():
+        await zookeeper.learn_version(state)
+    assert told == (["lost-response"] if is_applied and not way.like_kafka else [])
 
 
 async def test_deleting_and_recreating_a_topic_in_one_commit_is_reported_as_a_known_kafka_problem(autojump_clock):

@@ -98,8 +98,8 @@ async def test_in_like_kafka_mode_a_leftover_config_znode_makes_a_topic_creation
     assert content(site.server, paths.MIGRATION)["kraft_metadata_offset"] == -1
 
 
-@pytest.mark.parametrize(("is_applied", "avoided"), [(True, ["interrupted-write"]), (False, [])])
-async def test_a_write_is_reported_as_interrupted_if_zookeeper_applied_it_but_the_response_was_lost(
+@pytest.mark.parametrize(("is_applied", "avoided"), [(True, ["lost-response"]), (False, [])])
+async def test_a_write_is_reported_if_zookeeper_applied_it_but_the_response_was_lost(
     site, monkeypatch, is_applied, avoided
 ):
     zookeeper, state = await site.claim(like_kafka=False)

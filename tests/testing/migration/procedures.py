@@ -147,7 +147,7 @@ def migration_znode_without_data(start, is_guarded):
         m.controllers.start()
         m.broker(1).restart("migration", wait=False)
         m.controller.wait(lambda image: 1 in image.brokers, TIMEOUT_S)
-        assert not reaches_state(m, "MIGRATION", IN_VAIN_S)
+        assert reaches_state(m, "MIGRATION", TIMEOUT_S if is_guarded else IN_VAIN_S) is is_guarded
 
 
 def first_start_without_the_settings(start, is_guarded):

@@ -216,6 +216,8 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     controller_quorum_request_timeout_ms: int = _key("controller.quorum.request.timeout.ms")
     controller_quorum_retry_backoff_ms: int = _key("controller.quorum.retry.backoff.ms")
     release: Release = DEFAULT_RELEASE
+    release_name: str = ""
+    """The release as it was named, which may have a patch number."""
     properties: KafkaConfig = _NO_PROPERTIES
     like_kafka: bool = False
     """Whether a migration sends and writes what Kafka's controller does, with its known problems."""
@@ -294,6 +296,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
         _check_unsupported(given)
         config = cls(**_parsed(given), properties=given)
         config = replace(config, release=_release(release, config.metadata_version))._with_synonyms()
+        config = replace(config, release_name=release or "")
         config._check_release()
         if config.zookeeper_metadata_migration_enable and not config.zookeeper_connect:
             raise ConfigError(

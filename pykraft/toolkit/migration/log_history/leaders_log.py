@@ -43,6 +43,7 @@ class LeadersLog:
         self._reader: LogReader | None = None
         self.unwritten = Unwritten()
         self.offset_watch = OffsetWatch()
+        self.claim_watch = OffsetWatch()
         self.metadata_level_max = 0
         """The highest level of metadata.version that the active controller supports, which tells its release."""
         self.produce_versions: dict[int, int] = {}

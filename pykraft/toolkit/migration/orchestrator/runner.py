@@ -28,6 +28,7 @@ from pykraft.toolkit.migration.orchestrator.decisions.steps import (
     FINALIZED,
     ROLLBACK,
     STALLED_S,
+    URGENT_REMEDY_S,
     Action,
     Phase,
     Step,
@@ -61,7 +62,7 @@ TRIES_MAX: Final = 2
 REVIEW_FRESH_S: Final = 60.0
 """How long a comparison with the baseline stays valid. It is repeated if an approval takes longer."""
 _TEXTS: Final = {
-    Action.ELECT: "trigger a controller election, as the active controller does not begin the copy",
+    Action.ELECT: "trigger a controller election, as the active controller does not go on with the migration",
     Action.RELEASE: "delete /controller and /migration, so that a broker becomes the controller",
     Action.RESTORE_LEADERS: "give the restarted broker its preferred leaderships back",
 }
@@ -510,7 +511,8 @@ class Runner:
             self._stalled_since_s = math.inf
             return step
         self._stalled_since_s = min(self._stalled_since_s, now_s)
-        return Step(step.remedy, step.phase) if now_s - self._stalled_since_s >= STALLED_S else step
+        is_due = now_s - self._stalled_since_s >= (URGENT_REMEDY_S if step.is_urgent else STALLED_S)
+        return Step(step.remedy, step.phase, is_urgent=step.is_urgent) if is_due else step
 
     async def _attempt(self, step: Step, totals: PhaseTotals, progress_s: float) -> float:
         """Try a step, and return the time from which the timeout counts. A repeated failure leaves `progress_s`."""
@@ -574,8 +576,7 @@ class Runner:
         if step.node is None:
             return _unregistering(step) if step.action is Action.UNREGISTER else _TEXTS[step.action]
         settings = self._cluster.differences(step.node.node_id, step.mode)
-        proof = [f"before that, {_proving(step)}"] if step.doubted else []
-        return NodeChange(step.phase, step.node, step.mode, [*settings, *proof]).description
+        return NodeChange(step.phase, step.node, step.mode, settings).description
 
     def _approval_key(self, step: Step) -> tuple[str, int | None, bool]:
         """Return what one approval covers: a whole phase, or one restart of a node in a phase."""
@@ -592,6 +593,8 @@ class Runner:
 
     async def _get_approval(self, step: Step) -> bool:
         self._announce(step)
+        if step.doubted:
+            self._progress.report(f"before that restart, the run will {_proving(step)}")
         self._approval_prompt = self._describe(step)
         self._progress.begin()
         text = f"{step.phase}: {self._approval_prompt}"

@@ -21,6 +21,7 @@ from pykraft.config.kafka_config import CONTROLLER_LISTENERS, VOTERS, KafkaConfi
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import Properties
 from pykraft.core.controller.configs.kafka_checks import unknown_early_listeners
+from pykraft.core.controller.kafka_bugs import Bug
 from pykraft.core.controller.releases import Release
 from pykraft.core.controller.secrets import HIDDEN
 from pykraft.core.image.metadata_version import MetadataVersion
@@ -51,6 +52,7 @@ from pykraft.toolkit.migration.settings.setting_readers import (
     IBP,
     MIGRATION_FLAG,
     OLD_SECRET,
+    POLICY_COMPATIBILITY,
     SECRET,
     STANDARD_AUTHORIZER,
     ZOOKEEPER_CONNECT,
@@ -533,6 +535,7 @@ def _check_across_files(
     in_zookeeper_mode = {name: broker for name, broker in layers.items() if not roles[name]}
     yield from _carried_over(in_zookeeper_mode, controllers, facts)
     yield from check_plugins(controllers)
+    yield from _policy_arguments({name: files[name] for name in in_zookeeper_mode})
     yield from check_dynamic_configs(layers, facts.live)
     yield from check_access(brokers, controllers, client, facts)
     versions = _each(brokers, lambda config: config.get(IBP) or None)
@@ -551,6 +554,20 @@ def _carried_over(
         # Unless ZooKeeper was asked, the controllers' value may be the one that it grants.
         if facts.granted_ms or (finding.code, finding.subject) != (Code.CONTROLLER_VALUE, BROKER_SESSION_TIMEOUT):
             yield finding
+
+
+def _policy_arguments(brokers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
+    """Warn if the alter config policy of ZooKeeper-mode brokers has never seen the arguments that KRaft gives it."""
+    key = "alter.config.policy.class.name"
+    if any(each.is_set(key) and not _turns_on(each, POLICY_COMPATIBILITY) for each in brokers.values()):
+        yield warning(
+            Code.WIDER_POLICY,
+            key,
+            "gets other arguments from a KRaft controller: the resulting list of an APPEND or SUBTRACT instead of the"
+            f" operand, and no entry for a deleted topic config ({Bug.POLICY_ARGUMENTS.value})",
+            f"check the policy. With {POLICY_COMPATIBILITY}=true, fixed brokers pass these arguments in ZooKeeper mode",
+            about="arguments",
+        )
 
 
 def _release_limits(

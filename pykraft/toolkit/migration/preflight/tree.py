@@ -16,6 +16,7 @@ import msgspec
 from pykraft.common.wording import some
 from pykraft.config.errors import UnknownValueError
 from pykraft.core.controller.configs.topic_values import topic_integer
+from pykraft.core.controller.kafka_bugs import Bug
 from pykraft.core.controller.releases import Release
 from pykraft.core.migration.client_entities import SCRAM_CODES
 from pykraft.core.migration.passwords import password_encoder
@@ -151,6 +152,7 @@ def check_zookeeper(
         *_readable_secrets(facts.secrets),
         *_cluster(tree, values),
         *_controller(tree, values),
+        *_later_epochs(values),
         *_topics(values, facts.brokers),
         *_deletions(facts.deleted_topics),
         *_large_znodes(tree),
@@ -274,9 +276,11 @@ def _access(survey: Survey) -> Iterator[Finding]:
 
 def _znode_errors(code: Code, errors: list[ZnodeError]) -> Iterator[Finding]:
     for error in errors[:_BROKEN_MAX]:
-        yield blocker(
-            Code.NULL_MIGRATION if error.path == paths.MIGRATION else code, error.path, error.reason, error.remedy
-        )
+        if error.path == paths.MIGRATION:
+            remedy = f"{error.remedy}. For a znode without data, this is {Bug.EMPTY_MIGRATION.value}"
+            yield blocker(Code.NULL_MIGRATION, error.path, error.reason, remedy)
+        else:
+            yield blocker(code, error.path, error.reason, error.remedy)
     if more := [error.path for error in errors[_BROKEN_MAX:]]:
         yield blocker(code, more, "cannot be copied either", "fix the znodes above and run the preflight again")
 
@@ -347,6 +351,27 @@ def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Findin
             f" {migration.kraft_metadata_offset})",
             "keep the znode while that migration is in progress. After a rollback, delete it before a new attempt with"
             " an empty data directory: otherwise Kafka's controllers skip the copy and delete ZooKeeper's metadata",
+        )
+
+
+def _later_epochs(values: Mapping[str, object]) -> Iterator[Finding]:
+    """Yield a blocker if ZooKeeper's controller refuses to change partitions. Source: PartitionStateMachine.scala."""
+    epoch, holder = values.get(paths.CONTROLLER_EPOCH), values.get(paths.CONTROLLER)
+    if not isinstance(epoch, int) or (isinstance(holder, Controller) and holder.is_kraft):
+        return
+    later = {
+        f"{paths.topic_of(path)}-{path.split('/')[-2]}": state.controller_epoch
+        for path, state in values.items()
+        if isinstance(state, PartitionState) and state.controller_epoch > epoch
+    }
+    if later:
+        yield blocker(
+            Code.LATER_CONTROLLER_EPOCH,
+            sorted(later),
+            f"has a later controller epoch than {paths.CONTROLLER_EPOCH}, which is {epoch}, so it gets no new leader"
+            f" when its broker stops. A rollback by hand can cause this ({Bug.PARTITION_EPOCH.value})",
+            f"restart no broker. Run `zookeeper-shell CONNECT set {paths.CONTROLLER_EPOCH} {max(later.values())}`, and"
+            f" directly afterwards `zookeeper-shell CONNECT delete {paths.CONTROLLER}`, so that a broker is elected",
         )
 
 

@@ -32,7 +32,7 @@ DURING_SYNC: Final = (
     "Restart no broker, and wait: the sync of a large cluster takes minutes. Set a topic's config to a new value, which"
     " moves /migration if the sync has ended. If it does not move, read the controller's log, and remove the cause of"
     " any error: the controller repeats a failed sync by itself. Only if it keeps logging 'KRaft Migration ZNode"
-    f" failed' does it need a restart. {BEFORE_FAILOVER}"
+    f" failed' or 'Cannot register KRaft controller' does it need a restart. {BEFORE_FAILOVER}"
 )
 IF_WRITES_ARE_REJECTED: Final = (
     "If the active controller logs that ZooKeeper rejects a write, first remove the cause, which would keep the next"

@@ -16,7 +16,9 @@ import msgspec
 
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import NAMED_MAX, some, some_lines
+from pykraft.core.controller.kafka_bugs import Bug
 from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.image.metadata_version import MetadataVersion
 from pykraft.core.image.model import ZkMigrationState
 from pykraft.core.migration import claim_record, preconditions, refused_logs
 from pykraft.core.migration.states import ZkMigrationLeadershipState
@@ -213,6 +215,10 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The findings about the changes that Kafka's nodes get wrong, as far as they were checked."""
     unchecked_brokers: Sequence[int] = ()
     """The brokers that must discard their metadata logs before KRaft mode; empty if the operator accepts the risk."""
+    metadata_level_max: int = 0
+    """The highest metadata.version that the active controller supports, which shows its release."""
+    is_claim_stuck: bool = False
+    """Whether `is_claim_unfinished` has held for longer than an ordinary claim takes."""
     not_following: str = ""
     """Which brokers were seen to lag behind the active controller, with the remedy, unless that is accepted."""
     following_doubt: str = ""
@@ -230,6 +236,40 @@ def has_claimed_zookeeper(facts: StatusFacts) -> bool:
     """Whether the active controller has written /controller since its election."""
     holder = None if facts.zookeeper is None else facts.zookeeper.controller
     return holder is not None and holder.is_kraft and (holder.kraft_controller_epoch or 0) >= facts.leader_epoch
+
+
+def is_claim_unfinished(facts: StatusFacts) -> bool:
+    """Whether the active controller holds /controller, and has not taken the step that directly follows its claim.
+
+    From 3.9 on, and under pykraft, that step writes the controller's epoch to /migration. Older releases write the
+    znode only after the copy or the sync, which can take long. But from 3.6 on they open the copy's transaction at
+    once. Source: KRaftMigrationDriver.java, BecomeZkControllerEvent.
+    """
+    image, zookeeper = facts.image, facts.zookeeper
+    if zookeeper is None or zookeeper.migration is None or facts.is_log_behind or not has_claimed_zookeeper(facts):
+        return False
+    if zookeeper.migration.kraft_controller_epoch >= facts.leader_epoch:
+        return False
+    writes_at_once = facts.metadata_level_max >= MetadataVersion.IBP_3_9_IV0 or zookeeper.is_written_by_pykraft
+    if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
+        shows_copy = image.metadata_version.is_metadata_transaction_supported
+        return (writes_at_once or shows_copy) and not image.in_transaction
+    return writes_at_once and image.zk_migration_state is ZkMigrationState.MIGRATION
+
+
+def is_past_migration(facts: StatusFacts) -> bool:
+    """Whether Kafka 4 serves this cluster from a log without a migration state, which its snapshots leave out.
+
+    That does not hold if ZooKeeper was read and its metadata was never copied: such controllers cannot migrate it.
+    """
+    image, zookeeper = facts.image, facts.zookeeper
+    is_kafka_4 = facts.metadata_level_max >= MetadataVersion.IBP_4_0_IV0
+    if not (is_kafka_4 and image.zk_migration_state is ZkMigrationState.NONE and preconditions.is_in_use(image)):
+        return False
+    if zookeeper is None:
+        return True
+    is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
+    return not is_of_other_cluster(facts) and (is_copied or not zookeeper.brokers)
 
 
 def is_ahead_of_log(zookeeper: ZooKeeperFacts, image: MetadataImage, leader_id: int, leader_epoch: int) -> bool:
@@ -357,12 +397,30 @@ def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
     checks = (_quorum, _controllers, _brokers, _reassignments, _copy, _dual_write, _kraft_brokers, _finalized)
     found: list[StageStatus] = []
     for name, check in zip(StageName, checks, strict=True):
-        state, detail, steps = _with_wrong_zookeeper(facts, name, check) if has_wrong_zookeeper(facts) else check(facts)
+        if facts.image.zk_migration_state is ZkMigrationState.NONE and (result := _without_migration(facts, name)):
+            state, detail, steps = result
+        elif has_wrong_zookeeper(facts):
+            state, detail, steps = _with_wrong_zookeeper(facts, name, check)
+        else:
+            state, detail, steps = check(facts)
         if state is StageState.UNKNOWN and facts.zookeeper is None:
             detail += if_unknown
         follows_blocked = any(each.state is StageState.BLOCKED for each in found)
         found.append(StageStatus(name, state, detail, () if follows_blocked else steps))
     return found
+
+
+def _without_migration(facts: StatusFacts, name: StageName) -> _Result | None:
+    """Evaluate a stage for a log that has no migration state, or return None if the usual check applies."""
+    image = facts.image
+    if not is_past_migration(facts):
+        is_usual = name in (StageName.QUORUM, StageName.CONTROLLERS, StageName.BROKERS, StageName.REASSIGNMENTS)
+        return None if is_usual else _waiting("this metadata log cannot migrate")
+    if name is StageName.KRAFT_BROKERS:
+        return _brokers_after_finalizing(image, broker_ids(image, zk=True), broker_ids(image, zk=False))
+    if name is StageName.CONTROLLERS:
+        return _done("the controllers run Kafka 4, which has no ZooKeeper mode and keeps no record of a migration")
+    return None if name is StageName.QUORUM else _done("there is nothing left to migrate")
 
 
 def _with_wrong_zookeeper(facts: StatusFacts, name: StageName, check: Callable[[StatusFacts], _Result]) -> _Result:
@@ -463,7 +521,11 @@ def _controllers(facts: StatusFacts) -> _Result:
         return _controllers_in_dual_write(facts)
     reason = preconditions.quorum_not_ready(image, facts.voters)
     if reason is not None:
-        return _blocked(reason)
+        is_unregistered = image.metadata_version.is_controller_registration_supported and not (
+            facts.voters.keys() <= image.controllers.keys()
+        )
+        restart = f". If it runs, restart it: Kafka does not repeat a registration ({Bug.LOST_REGISTRATION.value})"
+        return _blocked(reason + restart * is_unregistered)
     return _done(f"controllers {_listed(facts.voters)} are ready to migrate")
 
 
@@ -608,6 +670,7 @@ def _copy(facts: StatusFacts) -> _Result:
     if zookeeper is not None:
         reason = (
             _other_attempt(facts)
+            or _stuck_claim(facts)
             or preconditions.topics_without_id(zookeeper.topics_without_id)
             or preconditions.contents_without_record(image.metadata_version, zookeeper.scram_users, zookeeper.tokens)
             or facts.copy_failure
@@ -642,6 +705,19 @@ def _other_attempt(facts: StatusFacts) -> str | None:
     if stored is None and has_claimed_zookeeper(facts):
         return "/migration was deleted while the controllers ran: stop them all, and start them again"
     return None
+
+
+def _stuck_claim(facts: StatusFacts) -> str | None:
+    if not facts.is_claim_stuck:
+        return None
+    is_copied = facts.image.zk_migration_state is ZkMigrationState.MIGRATION
+    return (
+        f"controller {facts.leader_id} has claimed /controller in epoch {facts.leader_epoch} and has not gone on, so"
+        " the brokers have no working controller. Kafka's controller gets stuck if the response to its claim is lost,"
+        f" and logs 'Cannot register KRaft controller' ({Bug.LOST_CLAIM_RESPONSE.value}). Restart no broker. An"
+        " election repairs it, and `pykraft migration run` causes one."
+        f" {next_steps.FAILOVER if is_copied else 'By hand, restart the active controller'}"
+    )
 
 
 def may_miss_a_voter(facts: StatusFacts) -> bool:
@@ -685,6 +761,8 @@ def _without_takeover(facts: StatusFacts) -> _Result | None:
             " the next change does not restore the znode, roll back (`pykraft migration rollback`), which names the"
             " changes that ZooKeeper lacks, and then start with an empty data directory"
         )
+    if (reason := _stuck_claim(facts)) is not None:
+        return _blocked(reason)
     if not stored.initial_migration_complete:
         return _blocked(
             "/migration has no offset although the copy is committed. After a completed rollback, start with an empty"

@@ -63,6 +63,7 @@ from pykraft.toolkit.migration.progress.status import (
     has_wrong_zookeeper,
     identifying_offsets,
     is_ahead_of_log,
+    is_claim_unfinished,
     is_dual_write_working,
     is_of_another_log,
 )
@@ -77,6 +78,8 @@ BROKER_TIMEOUT_S: Final = 5.0
 READ_AGAIN_AFTER_S: Final = 0.5
 """The pause before the status is read again, so that a controller can finish a claim or a write in ZooKeeper."""
 WATCH_INTERVAL_S: Final = 1.0
+CLAIM_S: Final = 5.0
+"""How long a controller may take from its claim of /controller to its next step, which normally follows at once."""
 WRITE_IN_FLIGHT_S: Final = 3.0
 """How long to wait for a ZooKeeper write that may be in flight, before a difference blocks the migration."""
 
@@ -107,7 +110,7 @@ async def status_facts(
 
     async def read() -> StatusFacts:
         facts = await _read_once(log, port, read_stored, with_history=with_history)
-        facts = await _with_idle_writes(facts, log, awaits_sync=awaits_sync)
+        facts = await _with_idle_writes(_with_claim_watched(facts, log), log, awaits_sync=awaits_sync)
         return replace(facts, expected=expected, lag_max=lag_max, accepts=accepted.accepts)
 
     async def read_and_confirm() -> StatusFacts:
@@ -134,6 +137,13 @@ async def status_facts(
     facts = await read_and_confirm()
     if on_watch is None or port is None:
         return facts
+    if is_claim_unfinished(facts):
+        facts = await async_poll(
+            read_and_confirm,
+            CLAIM_S + WATCH_INTERVAL_S,
+            until=lambda now: now.is_claim_stuck or not is_claim_unfinished(now),
+            interval_s=READ_AGAIN_AFTER_S,
+        )
     stored_offset = _stored_offset(facts)
     if facts.is_idle_write_due and not is_decided(facts):  # In a busy cluster this is normal, and needs no notice.
         await trio.sleep(READ_AGAIN_AFTER_S)
@@ -298,6 +308,13 @@ async def _has_stored(port: ZooKeeperPort, offset: int) -> bool:
     return stored is not None and state_from(stored).kraft_metadata_offset >= offset
 
 
+def _with_claim_watched(facts: StatusFacts, log: LeadersLog) -> StatusFacts:
+    """Add to `facts` whether the active controller has not got beyond its claim for CLAIM_S."""
+    epoch = facts.leader_epoch if is_claim_unfinished(facts) else None
+    unfinished_s = log.claim_watch.observe(epoch, trio.current_time())
+    return replace(facts, is_claim_stuck=unfinished_s is not None and unfinished_s >= CLAIM_S)
+
+
 async def _with_idle_writes(facts: StatusFacts, log: LeadersLog, *, awaits_sync: bool) -> StatusFacts:
     """Add to `facts` whether the controller should have advanced the offset in /migration, even in an idle cluster."""
     stored = None if facts.zookeeper is None else facts.zookeeper.migration
@@ -380,6 +397,7 @@ async def _read_once(
         formatted=log.directories.formatted(image),
         maybe_formatted=log.directories.unknown(image),
         leader_epoch=quorum.leader_epoch,
+        metadata_level_max=log.metadata_level_max,
         observers=frozenset(quorum.observers),
         history=log.leaders,
         other_cluster_id=other_cluster_id,

@@ -30,6 +30,7 @@ IBP: Final = "inter.broker.protocol.version"
 SECRET: Final = "password.encoder.secret"
 OLD_SECRET: Final = "password.encoder.old.secret"
 INTER_BROKER_LISTENER: Final = "inter.broker.listener.name"
+POLICY_COMPATIBILITY: Final = "alter.config.policy.kraft.compatibility.enable"
 CONTROL_PLANE_LISTENER: Final = "control.plane.listener.name"
 AUTHORIZER: Final = "authorizer.class.name"
 SUPER_USERS: Final = "super.users"
@@ -264,10 +265,11 @@ _NOT_FOR_PLUGINS: Final = (
     "host.name",
     "advertised.port",
     "advertised.host.name",
+    POLICY_COMPATIBILITY,
 )
 """Patterns for keys that KafkaConfig does not define but that are not meant for a controller plugin either.
 
-They belong to listeners, to broker-only plugins, or to releases before 3.0.
+They belong to listeners, to broker-only plugins, to releases before 3.0, or to ZooKeeper-mode brokers from 3.9.2 on.
 """
 _PUBLISHED: Final = (QUORUM, ACCEPTING, ZOOKEEPER_SESSION, MIGRATION, IDENTITY, ZOOKEEPER_ONLY)
 

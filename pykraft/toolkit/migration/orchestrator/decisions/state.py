@@ -13,7 +13,7 @@ from pykraft.toolkit.migration.orchestrator.decisions.waits import Reason, Wait
 from pykraft.toolkit.migration.orchestrator.observation.following import Following
 from pykraft.toolkit.migration.orchestrator.observation.partitions import Partition
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
-from pykraft.toolkit.migration.progress.status import QUORUM_LAG_MAX, StatusFacts, ZooKeeperFacts
+from pykraft.toolkit.migration.progress.status import QUORUM_LAG_MAX, StatusFacts, ZooKeeperFacts, is_past_migration
 
 
 class NodeState(msgspec.Struct, frozen=True):
@@ -126,7 +126,9 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_final(self) -> bool:
-        return self.status is not None and self.status.image.zk_migration_state is ZkMigrationState.POST_MIGRATION
+        if self.status is None:
+            return False
+        return self.status.image.zk_migration_state is ZkMigrationState.POST_MIGRATION or is_past_migration(self.status)
 
     @property
     def has_begun_finalizing(self) -> bool:

@@ -106,6 +106,8 @@ STALLED_S: Final = 75.0
 
 Kafka's active controller checks at least once a minute whether the copy can begin (KRaftMigrationDriver.java).
 """
+URGENT_REMEDY_S: Final = 3.0
+"""How long to wait before each election for a cluster without a working controller: enough for the last one to end."""
 
 
 class Action(StrEnum):
@@ -130,7 +132,7 @@ class Step(msgspec.Struct, frozen=True):
     """The orchestrator's next action, and the name of the phase that it belongs to.
 
     `reasons` explain a WAIT or REFUSE. A WAIT lasts at least `wait_s`. Its `advice` is shown once it lasts longer than
-    a normal restart, and its `remedy`, if any, is executed after STALLED_S.
+    a normal restart, and its `remedy`, if any, is executed after STALLED_S, or URGENT_REMEDY_S if it is urgent.
 
     `is_urgent` marks a step that should not be delayed, for example because the cluster has no controller or a node is
     down. `is_new` marks a controller that has not joined this migration yet. `no_effect` says why the last restart or
@@ -255,11 +257,32 @@ def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
     if phases is not ROLLBACK and (reasons := wrong_log_problems(state)):
         phase = next((phase for phase, _ in changes_left(state, phases)), phases[-1])
         return Step(Action.WAIT, phase.name, reasons=reasons)
-    step = _next_with_any_file(state, phases)
+    step = _for_stuck_claim(state, phases) or _next_with_any_file(state, phases)
     is_change = step.action is Action.CHANGE
     if is_change and step.node is not None and (reasons := tuple(state.file_problems(step.node, step.mode))):
         return Step(Action.WAIT, step.phase, reasons=reasons)
     return step
+
+
+def _for_stuck_claim(state: ClusterState, phases: Sequence[Phase]) -> Step | None:
+    """Return the step that causes an election, if a run finds the active controller stuck on its own claim.
+
+    A single voter is elected again only by a restart, before which the deletions in its log have to be repaired.
+    """
+    status = state.status
+    if BEGIN_DUAL_WRITE not in phases or status is None or not status.is_claim_stuck or state.has_begun_finalizing:
+        return None
+    reason = Wait.STUCK_CLAIM(controller=status.leader_id)
+    wait = Step(Action.WAIT, BEGIN_DUAL_WRITE.name, reasons=(reason,))
+    if len(status.voters) > 1:
+        return msgspec.structs.replace(wait, remedy=Action.ELECT, is_urgent=True)
+    replayed = [
+        each for each in state.hazards if each.code is Code.REPLAYED_LOG and each.severity is not Severity.ACCEPTED
+    ]
+    node = next((each for each in state.controllers if each.node_id == status.leader_id), None)
+    if replayed or node is None:
+        return msgspec.structs.replace(wait, reasons=(reason, *(Wait.FINDING(finding=each) for each in replayed)))
+    return Step(Action.CHANGE, wait.phase, node, Mode.MIGRATION, is_urgent=True, no_effect=reason)
 
 
 def file_problems_ahead(state: ClusterState, phases: Sequence[Phase]) -> tuple[Reason, ...]:

@@ -240,6 +240,10 @@ class Wait(Enum):
         passes=True,
         code=Code.NOT_FOLLOWING,
     )
+    STUCK_CLAIM = _Row(
+        "controller {controller} is stuck on its own claim of /controller, so the brokers have no working controller",
+        f"only an election repairs that, and the run causes one where it safely can. If it stays stuck: {FAILOVER}",
+    )
     BEFORE_OUTAGE = _Row(
         "broker {brokers} lags behind the controller, and gets a minute to catch up before {node} stops", passes=True
     )
