@@ -16,7 +16,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.client.metadata_log import read_image
-from pykraft.client.quorum import CONTROLLERS, NodeRequestError, connected_to_leader
+from pykraft.client.quorum import CONTROLLERS, NodeRequestError, connected_to_leader, is_majority
 from pykraft.core.controller.registration import static_quorum_brokers
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.metadata_version import FEATURE_NAME
@@ -55,6 +55,8 @@ _RETRIABLE: Final = frozenset(
 LEVEL_MAX: Final = 2**15 - 1
 LAG_MAX: Final = 100
 """The maximum lag, in records, at which an observer may become a voter. Such a lag is made up within a second."""
+LAST_FETCH_MS_MAX: Final = 2_000
+"""A voter counts as running for this long after its last Fetch. A healthy voter fetches twice a second."""
 
 type VoterChange = AddRaftVoterRequestData | RemoveRaftVoterRequestData
 
@@ -105,6 +107,20 @@ class ClusterFacts(msgspec.Struct, frozen=True):
         """The controllers among the observers."""
         return {each.replica_id: each for each in self.quorum.observers if each.replica_id in self.image.controllers}
 
+    @property
+    def now_ms(self) -> int:
+        """The time by the leader's clock, since the leader is always caught up."""
+        return max(voter.last_caught_up_timestamp for voter in self.quorum.current_voters)
+
+    def live_voters(self, since_ms: int) -> set[int]:
+        """Return the leader, and the voters that have caught up and have fetched lately, and since `since_ms`."""
+        since_ms, end_offset = max(since_ms, self.now_ms - LAST_FETCH_MS_MAX), self.quorum.high_watermark - LAG_MAX
+        voters = self.voters.items()
+        live = {
+            id_ for id_, each in voters if each.last_fetch_timestamp >= since_ms and each.log_end_offset >= end_offset
+        }
+        return live | {self.quorum.leader_id}
+
     def addresses(self, node_ids: Iterable[int]) -> list[str]:
         """Return HOST:PORT of each of these controllers."""
         registered = [
@@ -113,8 +129,12 @@ class ClusterFacts(msgspec.Struct, frozen=True):
         return [f"{listener.host}:{listener.port}" for each in registered for listener in each.listeners[:1]]
 
 
-def next_step(facts: ClusterFacts, leaving: Collection[int], wanted: int) -> Step:
-    """Return the next step towards a quorum of `wanted` voters without the `leaving` controllers."""
+def next_step(facts: ClusterFacts, leaving: Collection[int], wanted: int, fetched_since_ms: int = 0) -> Step:
+    """Return the next step towards a quorum of `wanted` voters without the `leaving` controllers.
+
+    A voter is removed only if those that stay are a majority without the ones that have not fetched lately, and since
+    `fetched_since_ms` by the leader's clock.
+    """
     if not any(voter.replica_directory_id != ZERO_UUID for voter in facts.voters.values()):
         return Step(
             Turn.YOURS,
@@ -137,6 +157,13 @@ def next_step(facts: ClusterFacts, leaving: Collection[int], wanted: int) -> Ste
     # The leader last: each change of the leader is an election.
     left = sorted(facts.voters.keys() & set(leaving), key=lambda node_id: (node_id == facts.quorum.leader_id, node_id))
     if left:
+        live, remaining = facts.live_voters(fetched_since_ms), facts.voters.keys() - {left[0]}
+        if not (is_majority(live, remaining) and is_majority(live, staying)):
+            return Step(
+                Turn.WAIT,
+                f"Controller {_ids(remaining - live)} is down or has not caught up, so the quorum could lose its"
+                f" majority without controller {left[0]}. Start it, or check its log for fetch errors.",
+            )
         return _remove(facts, left[0])
     blocking = sorted(node_id for node_id in leaving if _blocks_upgrades(facts.image, node_id))
     if blocking:
@@ -259,6 +286,7 @@ async def hand_over(
     """
     reported, known, last_read_s = "", list(controllers), trio.current_time()
     failing_since_s: dict[tuple[int, int], float] = {}
+    first_read_ms: int | None = None
     while True:
         try:
             facts = replace(await read_facts(known, security), command_config=command_config)
@@ -268,6 +296,14 @@ async def hand_over(
         else:
             last_read_s, known = trio.current_time(), [facts.address, *controllers, *facts.addresses(facts.voters)]
             step = (None if reported else _correct_ids(facts, leaving)) or next_step(facts, leaving, wanted)
+            if execute and isinstance(step.request, RemoveRaftVoterRequestData):
+                # A controller that has just died counts as running until the leader has responded to its last Fetch.
+                first_read_ms = first_read_ms or facts.now_ms
+                if facts.now_ms < first_read_ms + LAST_FETCH_MS_MAX:
+                    await trio.sleep(POLL_INTERVAL_S)
+                    continue
+                step = next_step(facts, leaving, wanted, first_read_ms + LAST_FETCH_MS_MAX // 2)
+            first_read_ms = None
             if not execute or step.turn in (Turn.YOURS, Turn.DONE):
                 return facts, step
             if step.text != reported:

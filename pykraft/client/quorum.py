@@ -7,7 +7,7 @@ A SASL_PLAINTEXT listener responds to ApiVersions without authentication, too.
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -75,6 +75,11 @@ class QuorumFacts(NamedTuple):
     observers: dict[int, int]
     last_fetch_ms: Mapping[int, int] = frozendict()
     now_ms: int = -1
+
+
+def is_majority(live: Collection[int], voters: Collection[int]) -> bool:
+    """Return whether the `live` controllers are enough of these voters to elect a leader and to commit."""
+    return 2 * sum(voter in live for voter in voters) > len(voters)
 
 
 class Controllers(NamedTuple):

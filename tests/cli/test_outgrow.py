@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +22,7 @@ from pykraft.testing import Controller, controller, serve_controller, simulated_
 from tests.security.sasl_listeners import ADMIN, sasl
 from tests.server.client import connected, register
 from tests.support.timeouts import ELECTION
+from tests.support.waiting import async_until, until
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 QUICK: dict[str, Any] = {"cluster_id": CLUSTER_ID, **ELECTION}
@@ -90,6 +93,32 @@ def test_outgrow_exits_1_with_the_reason_if_a_voter_cannot_be_added(monkeypatch,
     assert step["turn"] == "yours"
     assert step["next"].startswith(f"Adding controller 2 {outcome}: {code.name}: The reason. Fix")
     assert ("will be retried" in printed.err) == (code is ErrorCode.REQUEST_TIMED_OUT)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("leaving", "dead"), [({1, 2}, (5, 6)), ({1, 2, 3}, (5, 6))])
+def test_outgrow_removes_no_voter_while_those_that_stay_lack_a_live_majority(monkeypatch, leaving, dead):
+    monkeypatch.setattr(outgrow, "POLL_INTERVAL_S", 0.05)
+    with controller(node_id=1, **QUICK) as first, ExitStack() as stack:
+        ids = sorted({*leaving, 4, 5, 6})
+        nodes = {each: stack.enter_context(join(each, first)) for each in ids[1:]}
+        until(lambda: sorted(trio.run(read_facts, [first.address]).voters) == ids, "all are voters", deadline_s=60)
+        for each in dead:
+            nodes[each].kill()
+        reports = []
+
+        async def hand_over_until(is_over):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(
+                    partial(outgrow.hand_over, [first.address], leaving, 3, execute=True, report=reports.append)
+                )
+                await async_until(is_over, deadline_s=60)
+                nursery.cancel_scope.cancel()
+
+        trio.run(hand_over_until, lambda: any(each.startswith("Controller 5, 6 is down") for each in reports))
+        assert [each for each in reports if "remove" in each] == []
+        nodes[5].start()
+        trio.run(hand_over_until, lambda: any("remove" in each for each in reports))
 
 
 def test_outgrow_asks_the_operator_to_upgrade_a_static_quorum_to_kraft_version_1() -> None:

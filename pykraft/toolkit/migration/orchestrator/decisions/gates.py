@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from pykraft.client.quorum import is_majority
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import counted, some
 from pykraft.toolkit.migration.codes import Code
@@ -134,6 +135,7 @@ def _quorum_problems(state: ClusterState, node: NodeState, mode: Mode) -> Iterat
         return
     voters = state.status.voters.keys()
     others = voters - {node.node_id}
-    if len(others & state.caught_up) < (len(others) if len(voters) <= SMALL_QUORUM_MAX else len(voters) // 2 + 1):
+    live = others & state.caught_up
+    if not (live == others if len(voters) <= SMALL_QUORUM_MAX else is_majority(live, voters)):
         lacking = some(sorted(others - state.caught_up))
         yield Wait.NO_MAJORITY(node=node, lacking=lacking)
