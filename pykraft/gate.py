@@ -81,6 +81,11 @@ class Gate:
         self.interceptors = interceptors
 
     @property
+    def is_killed(self) -> bool:
+        """Whether an interceptor has ended the node as if its process were killed."""
+        return False
+
+    @property
     def wants_disk(self) -> bool:
         """Whether disk operations must pass through the gate, which is the case if it has interceptors.
 

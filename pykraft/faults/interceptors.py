@@ -67,6 +67,11 @@ class FaultGate(Gate):
         self._crashes.is_dead = True
 
     @property
+    def is_killed(self) -> bool:
+        """Whether `kill` or a crash rule has ended the node."""
+        return self._crashes.is_dead
+
+    @property
     def wants_disk(self) -> bool:
         """Whether disk operations must pass the gate, for a rule or after a kill. The journal does not record them."""
         return self._crashes.is_dead or any(isinstance(rule, DiskRule | CrashRule) for rule in self._rules)

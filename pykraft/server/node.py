@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -20,6 +20,7 @@ from pykraft.config.listeners import SecurityProtocol
 from pykraft.core.controller.authorizer import Authorizer
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.controller.controller_registration import missing_registration
+from pykraft.core.controller.errors import ApiError
 from pykraft.core.controller.log_lines import LogLine
 from pykraft.core.controller.migration_differences import ReproducedError
 from pykraft.core.controller.mutation_quotas import ControllerMutationQuotas
@@ -74,6 +75,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 SHUTDOWN_MS_MAX: Final = 5_000
+LAST_WRITES_MS_MAX: Final = 4_000
+"""The part of SHUTDOWN_MS_MAX in which a stopping controller finishes its dual writes. The rest is for resigning."""
 LEADER_CHANGES_MAX: Final = 1_000
 
 
@@ -356,11 +359,27 @@ async def _serve(
     listener = controller_listener(node.services, limits, on_response)
     if quorum.has_others:  # The only voter loads its whole log at once, and listens afterwards.
         await node.load_snapshot()
-    hands_over = True
+    hands_over, last_writes_s = True, 0.0
+
+    async def finish_writes_when_cancelled(serving: trio.CancelScope) -> None:
+        nonlocal last_writes_s
+        try:
+            await trio.sleep_forever()
+        finally:
+            begun_s = trio.current_time()
+            try:
+                await _finish_writes(node)
+            finally:
+                last_writes_s = trio.current_time() - begun_s
+                serving.cancel()
+
     async with trio.open_nursery() as base:
         try:
             await base.start(quorum.run)
             async with trio.open_nursery() as nursery:
+                if node.migration is not None and not config.like_kafka:
+                    nursery.cancel_scope.shield = True
+                    base.start_soon(finish_writes_when_cancelled, nursery.cancel_scope)
                 if metrics is not None:
                     nursery.start_soon(run_diagnostic, "the metrics server", metrics.serve, metrics_sockets)
                 if settings.watch_gauges is not None:
@@ -387,11 +406,31 @@ async def _serve(
             raise
         finally:
             if hands_over:
-                with trio.move_on_after(SHUTDOWN_MS_MAX / 1000, shield=True):
+                with trio.move_on_after(
+                    SHUTDOWN_MS_MAX / 1000 - min(last_writes_s, LAST_WRITES_MS_MAX / 1000), shield=True
+                ):
                     await quorum.shut_down()
             quorum.stop()
             log.info("Shut down completed")
             base.cancel_scope.cancel()
+
+
+async def _finish_writes(node: Node) -> None:
+    """Take no more changes, and let ZooKeeper get those that were acknowledged, even though the node is cancelled.
+
+    The listener stays open meanwhile, since the other voters have to fetch the last records to commit them.
+    """
+    assert node.migration is not None
+    if node.services.gate.is_killed or node.writer.has_stopped:
+        return
+    node.writer.refuse_operations()
+    with trio.move_on_after(LAST_WRITES_MS_MAX / 1000, shield=True), suppress(ApiError):
+        await node.migration.runner.finish_writes()
+    if node.migration.runner.is_writing:
+        log.warning(
+            "The controller stops although ZooKeeper may lack its last changes. The next active controller writes them,"
+            " so do not delete /controller before `pykraft zk diff` shows no difference"
+        )
 
 
 async def _watch_leader(quorum: QuorumDriver, raft: QuorumConfig, emit: Emit) -> None:

@@ -112,6 +112,7 @@ class Writer:
         self._reload = reload
         self._now_ms = now_ms
         self._epoch: int | None = None
+        self._is_stopping = False
         self._next_offset = 0
         self._batches: list[bytes] = []
         self._batches_bytes = 0
@@ -158,6 +159,10 @@ class Writer:
         """
         self._epoch = None
 
+    def refuse_operations(self) -> None:
+        """Reject new operations with NOT_CONTROLLER, because the node stops. The queued ones are still committed."""
+        self._is_stopping = True
+
     async def follow(self, catch_up: CatchUp) -> None:
         """Bring a standby's image up to date by calling `catch_up`. Does nothing on the active controller."""
         async with self._lock:
@@ -201,7 +206,7 @@ class Writer:
         an unexpected error, and NOT_CONTROLLER once the writer has stopped or the epoch of `within_epoch` has ended.
         """
         # This is not left to the queue, which may be waiting for a load: an epoch must begin with its activation.
-        if self._epoch is None or job_epoch.get() not in (None, self._epoch):
+        if self._epoch is None or self._is_stopping or job_epoch.get() not in (None, self._epoch):
             await trio.lowlevel.checkpoint()
             raise not_controller()
         deadline_s = None if timeout_ms is None else trio.current_time() + timeout_ms / 1000

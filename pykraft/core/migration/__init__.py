@@ -9,7 +9,8 @@ carries out. It goes through these steps:
 3. Copy. `zk_records` converts `zk_contents` to metadata records, for which `passwords` decrypts the secrets. This
    happens once in a migration.
 4. Sync. `zk_planner` plans the writes that make ZooKeeper equal to the image, with `entity_planner` for quotas and
-   SCRAM credentials. `propagator` then builds the full requests for the ZooKeeper-mode brokers.
+   SCRAM credentials. `late_writes` first takes into the log what has reached ZooKeeper since the copy. `propagator`
+   then builds the full requests for the ZooKeeper-mode brokers.
 5. Dual write. `dual_write` takes each committed change through the same planner and propagator. `held_changes`
    withholds a change from the brokers if they would read ZooKeeper for it, and `rejected_entities` defines what a
    rejected znode holds back.

@@ -38,7 +38,6 @@ from pykraft.core.migration.dual_write.merged_writes import PlanningError
 from pykraft.core.migration.dual_write.way import Reaction
 from pykraft.core.migration.held_changes import HeldChanges
 from pykraft.core.migration.log_guard import LogGuard
-from pykraft.core.migration.operations import ZkOperationType
 from pykraft.core.migration.states import EMPTY, MigrationDriverState, Trigger, next_state
 from pykraft.core.migration.term import Term
 from pykraft.core.migration.zk_contents import PasswordEncoder, PlainPasswords
@@ -149,6 +148,11 @@ class MigrationDriver:
     def is_writing(self) -> bool:
         """Whether the driver is in DUAL_WRITE and a ZooKeeper job is running or pending."""
         return self.state is S.DUAL_WRITE and (self._job is not None or self._term.way.is_behind)
+
+    @property
+    def has_running_write(self) -> bool:
+        """Whether a job is bringing ZooKeeper up to the image."""
+        return self._job is not None and self.state in _WRITING_STATES
 
     def lag(self, image: MetadataImage) -> int:
         """Return ZkWriteBehindLag: how many records the offset in `/migration` is behind `image`.
@@ -268,8 +272,7 @@ class MigrationDriver:
             report = effects.ReportWrites(event.operations, offset, self.lag(image), duration_ms, job.is_reconcile)
             self._effects.append(report)
         if self.state is S.SYNC_KRAFT_TO_ZK:
-            made_own_changes = ZkOperationType.DELETE_PENDING_TOPIC_DELETION in event.operations
-            if term.writes.changes.concerns_zookeeper and not made_own_changes:
+            if term.writes.changes.concerns_zookeeper and not event.has_own_changes:
                 self._differences.on_avoided(Difference.CHANGES_DURING_SYNC, f"a change up to offset {image.offset}")
             self._follow(Trigger.RECONCILED)
         else:

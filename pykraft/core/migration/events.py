@@ -167,6 +167,8 @@ class Written:
 
     If there is one, the job has not stored the offset of `state` in `/migration`.
     """
+    has_own_changes: bool = False
+    """Whether the job may itself have changed the metadata, for a marked deletion or a late write."""
 
 
 @dataclass(frozen=True, slots=True)

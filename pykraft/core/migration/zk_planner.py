@@ -141,7 +141,7 @@ class ZkPlanner:
             topic, held = image.topics_by_name.get(name), topics.get(name, absent)
             if held.exists and (held.assignment is None or held.assignment.topic_id is None):
                 self.differences.fail_as_kafka(Difference.TOPIC_WITHOUT_ID, f"topic {name}")
-            is_deleted = held.exists and (topic is None or _is_another(topic, held))
+            is_deleted = held.exists and (topic is None or is_another_topic(topic, held))
             if is_deleted:
                 operations.append(self._delete_topic(name, _known_partitions(held), is_replaced=topic is not None))
                 held = absent
@@ -458,7 +458,7 @@ class ZkPlanner:
 # -- topics ------------------------------------------------------------------------------------------------------
 
 
-def _is_another(topic: TopicImage, held: ZkTopic) -> bool:
+def is_another_topic(topic: TopicImage, held: ZkTopic) -> bool:
     """Return whether ZooKeeper's topic of this name has another topic id. A missing id counts as equal."""
     assignment = held.assignment
     return assignment is not None and assignment.topic_id not in (None, uuid_to_text(topic.id))

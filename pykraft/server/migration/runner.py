@@ -30,6 +30,7 @@ from pykraft.core.migration.claim import ClaimRefusal
 from pykraft.core.migration.claim_record import Claimant
 from pykraft.core.migration.driver import MigrationDriver
 from pykraft.core.migration.dual_write.kafkas_way import REJECTIONS
+from pykraft.core.migration.late_writes import LateWrites
 from pykraft.core.migration.operations import UnrepairableError, ZkOperation, count_by_type
 from pykraft.core.migration.preconditions import kafkas_line_for_missing_brokers
 from pykraft.core.migration.propagator import gets_requests
@@ -72,6 +73,11 @@ EARLY_CHECK_PARTITIONS_MAX: Final = 1_000
 """The most partitions with which all znodes are checked at each poll, although a broker is still missing."""
 
 _AUTH_CODES: Final = (ZkCode.NO_AUTH, ZkCode.AUTH_FAILED, ZkCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
+_AFTER_THE_COPY: Final = (
+    MigrationDriverState.SYNC_KRAFT_TO_ZK,
+    MigrationDriverState.KRAFT_CONTROLLER_TO_BROKER_COMM,
+    MigrationDriverState.DUAL_WRITE,
+)
 _LOST: Final = (ConnectionLossError, NotConnectedError, SessionExpiredError)
 
 
@@ -150,6 +156,9 @@ class MigrationRunner:
         self._job: effects.Job | None = None
         self._job_set = trio.Event()
         self._job_scope: trio.CancelScope | None = None
+        self._stepped = trio.Event()
+        self._late: LateWrites | None = None
+        """What this leader's copy has read, until the end of its first sync."""
 
     @property
     def is_writing(self) -> bool:
@@ -200,6 +209,18 @@ class MigrationRunner:
                 nursery.start_soon(self._until_writer_stops, task, nursery.cancel_scope)
             task_status.started()
 
+    async def finish_writes(self) -> None:
+        """Wait until ZooKeeper has all committed changes, or an attempt to write them has failed or is held.
+
+        The caller must have made the writer refuse further operations.
+        """
+        if self.driver.state not in _AFTER_THE_COPY:
+            return
+        await self._writer.read(partial(self._step, events.Poll()), Scheduling.LOW_PRIORITY)  # After queued operations.
+        while self.driver.has_running_write:
+            self._stepped = trio.Event()
+            await self._stepped.wait()
+
     async def _until_writer_stops(self, task: Callable[[], Awaitable[None]], scope: trio.CancelScope) -> None:
         try:
             await task()
@@ -224,6 +245,7 @@ class MigrationRunner:
             except Exception:  # An effect that fails, such as sending to brokers, must not stop the others.
                 log.exception("%s of the migration failed in %s", type(effect).__name__, self.driver.state.name)
         self.metrics.zk_write_behind_lag = self.driver.lag(image)
+        self._stepped.set()
         if self.driver.held_changes.offset_without_response is not None:
             self._probe_due.set()
 
@@ -311,6 +333,8 @@ class MigrationRunner:
             case effects.StopRpcs():
                 self._channels.stop_all()
             case effects.StateChanged():
+                if effect.state is not MigrationDriverState.SYNC_KRAFT_TO_ZK:
+                    self._late = None
                 self._report_state(effect)
             case effects.ReportWaiting():
                 self._report_waiting(effect, cause, image)
@@ -466,7 +490,9 @@ class MigrationRunner:
             while self.at_risk:
                 self._report_avoided(Difference.REPLAYED_LOG, self.at_risk.pop(0))
             policy = OWN_WAY if is_dual_write else self._differences  # Kafka reconciles only on its way to dual write.
-            written = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, policy, rejected)
+            written = await reconcile(
+                self._port, self._zookeeper, self._writer, self._passwords, job, policy, rejected, self._late
+            )
         if rejected is None or not rejected.errors:
             return written
         return replace(written, rejected={each: self._explain(job, error) for each, error in rejected.errors.items()})
@@ -506,8 +532,9 @@ class MigrationRunner:
     async def _copy(self, job: effects.CopyMetadata) -> events.Copied:
         log.info("%s", LogLine.COPY_STARTED.text())
         started_s = trio.current_time()
+        self._late = None if self._differences.as_kafka(Difference.LATE_WRITE) else LateWrites()
         (offset, epoch), manifest = await copy_metadata(
-            self._source.port, self._writer, self._passwords, self._rng, self._batch_records_min
+            self._source.port, self._writer, self._passwords, self._rng, self._batch_records_min, self._late
         )
         duration_ms = round((trio.current_time() - started_s) * 1000)
         log.info(
