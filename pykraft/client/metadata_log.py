@@ -6,6 +6,7 @@ The request builders and response readers do no IO. `fetch` and `save_snapshot` 
 
 from __future__ import annotations
 
+import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import repeat
@@ -62,6 +63,10 @@ class FetchError(PykraftError):
 
 class SnapshotNotFoundError(FetchError):
     """The leader does not have the snapshot, or has deleted it."""
+
+
+class UnusableLogError(NodeRequestError):
+    """The records that were read cannot be replayed or are not the leader's, so a new reader has to start over."""
 
 
 def no_snapshot_served(node: NodeClient, last_failure: FetchError | None) -> str:
@@ -218,12 +223,12 @@ class LogReader:
     """Reads the committed metadata log from the quorum leader.
 
     Each `read` continues at `next_offset`, where the previous one ended, even with another leader. A reader cannot be
-    used again after an error.
+    used again after an error of `read`.
     """
 
     def __init__(self, on_record: OnRecord) -> None:
         self._on_record = on_record
-        self._image = MetadataImage()
+        self.image = MetadataImage()
         self.next_offset, self._epoch = 0, 0
         self.epoch_start_offset = 0
         """The first offset of the latest leader epoch, or the end of the snapshot if that is later."""
@@ -246,24 +251,35 @@ class LogReader:
         for _attempt in range(SNAPSHOT_RESTARTS_MAX):
             try:
                 while self.next_offset < facts.high_watermark:
-                    await self._fetch(node, facts)
-                return self._image
+                    await self._fetch(node, facts.leader_epoch, facts.high_watermark)
+                return self.image
             except FetchError as error:
                 if error.error_code != ErrorCode.SNAPSHOT_NOT_FOUND:
                     raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
                 last_failure = error
-            except (LogError, ProtocolError, ReplayError) as error:
-                raise NodeRequestError(f"the metadata log of {node.address} cannot be replayed: {error}") from error
         raise NodeRequestError(no_snapshot_served(node, last_failure))
 
-    async def _fetch(self, node: NodeClient, facts: QuorumFacts) -> None:
-        partition = await fetch(node, facts.leader_epoch, self.next_offset, self._epoch, FETCH_WAIT_MS)
-        if partition.snapshot_id.epoch >= 0:
-            await self._load_snapshot(node, facts.leader_epoch, partition.snapshot_id)
-        elif partition.diverging_epoch.epoch >= 0:
-            raise NodeRequestError(f"the metadata log of {node.address} was truncated while it was read: try again")
-        else:
-            self._apply(partition.records or b"", facts.high_watermark)
+    async def read_uncommitted(self, node: NodeClient, leader_epoch: int) -> None:
+        """Send one Fetch, which waits for new records, and apply them even if they are not committed yet.
+
+        Raises NodeRequestError. The reader stays usable unless that is an UnusableLogError.
+        """
+        try:
+            await self._fetch(node, leader_epoch, sys.maxsize)
+        except FetchError as error:
+            raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
+
+    async def _fetch(self, node: NodeClient, leader_epoch: int, end_offset: int) -> None:
+        try:
+            partition = await fetch(node, leader_epoch, self.next_offset, self._epoch, FETCH_WAIT_MS)
+            if partition.snapshot_id.epoch >= 0:
+                await self._load_snapshot(node, leader_epoch, partition.snapshot_id)
+            elif partition.diverging_epoch.epoch >= 0:
+                raise UnusableLogError(f"the metadata log of {node.address} was truncated while it was read: try again")
+            else:
+                self._apply(partition.records or b"", end_offset)
+        except (LogError, ProtocolError, ReplayError) as error:
+            raise UnusableLogError(f"the metadata log of {node.address} cannot be replayed: {error}") from error
 
     def _apply(self, data: bytes, high_watermark: int) -> None:
         for batch in iter_batches(whole_batches(data)):
@@ -276,10 +292,10 @@ class LogReader:
                 if offset >= high_watermark or offset < self.next_offset:
                     continue
                 if header.is_control:
-                    self._image.offset, self._image.epoch = offset, header.leader_epoch
+                    self.image.offset, self.image.epoch = offset, header.leader_epoch
                 else:
                     message = decode_record(value).message
-                    self._image.apply(message, offset, header.leader_epoch)
+                    self.image.apply(message, offset, header.leader_epoch)
                     self._on_record(message, offset)
             # The rest of a partly committed batch is read the next time.
             self.next_offset = min(header.next_offset, high_watermark)
@@ -290,7 +306,7 @@ class LogReader:
             end = OffsetAndEpoch(snapshot.end_offset, snapshot.epoch)
             path = await save_snapshot(node, leader_epoch, end, Path(directory))
             self.batch = None
-            self._image = replay_snapshot(iter_checkpoint(path), snapshot, self._on_record)
+            self.image = replay_snapshot(iter_checkpoint(path), snapshot, self._on_record)
         self.next_offset, self._epoch = snapshot.end_offset, snapshot.epoch
         self.epoch_start_offset = self.snapshot_end_offset = snapshot.end_offset
         self.first_batches = []

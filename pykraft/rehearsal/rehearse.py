@@ -122,11 +122,12 @@ def _use_simulated_readers(
     If no faults are injected, also cache its ZooKeeper reads until a KRaft controller takes over ZooKeeper.
     """
     read_znodes = partial(simulated_behaviour.read_zookeeper, zookeeper)
+    behaviour = simulated_behaviour.SimulatedBehaviour(
+        read_znodes if has_faults else _once_before_claim(zookeeper, read_znodes), nodes
+    )
+    cluster.behaviour.observe, cluster.behaviour.read_stored = behaviour.observe, behaviour.read_stored
     if has_faults:
-        cluster.behaviour.observe = partial(simulated_behaviour.observe, read_znodes, nodes)
         return
-    cluster.behaviour.observe = partial(simulated_behaviour.observe, _once_before_claim(zookeeper, read_znodes), nodes)
-    cluster.behaviour.read_topic_ids = _once_before_claim(zookeeper, cluster.behaviour.read_topic_ids)
     cluster.read_stored = _once_before_claim(zookeeper, cluster.read_stored)
     cluster.read_partitions = _once_before_claim(zookeeper, cluster.read_partitions)
 

@@ -11,31 +11,22 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Final
 
-import trio
-
 from pykraft.client.quorum import NodeRequestError
 from pykraft.client.zk_reader import read_contents
 from pykraft.config.values import parse_value
 from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.core.image.metadata_image import MetadataImage
-from pykraft.core.image.model import Acl, ResourceType
 from pykraft.core.migration.client_entities import SCRAM_CODES, path_entity, quota_value, scram_credential
 from pykraft.core.migration.zk_contents import PlainPasswords, ZkContents
-from pykraft.protocol.uuids import uuid_to_text
 from pykraft.testing.controllers.zookeeper_access import connected
 from pykraft.testing.migration.simulated_nodes import SimulatedNodes
-from pykraft.toolkit.migration.behaviour.observation import (
-    Aspect,
-    Facts,
-    Observation,
-    acl_facts,
-    quota_facts,
-    scram_facts,
-)
+from pykraft.toolkit.migration.behaviour.observation import Aspect, Facts, Observation, quota_facts, scram_facts
 from pykraft.toolkit.migration.behaviour.observer import Target
+from pykraft.toolkit.migration.behaviour.stored import ALL_BROKERS, Stored, stored_in_log, stored_in_zookeeper
+from pykraft.toolkit.migration.orchestrator.behaviour_check import Nodes
 from pykraft.toolkit.migration.settings import setting_readers as readers
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.port import ZooKeeperPort
 
 _DEFAULTS: Final = {
     key: definition.default or ""
@@ -45,36 +36,41 @@ _DEFAULTS: Final = {
 """Kafka's default values for the settings that affect a controller's responses."""
 
 
-type Aspects = tuple[dict[str, Facts], Facts]
-"""A pair of the observed metadata by category (topics, ACLs and so on) and the dynamic configs by broker id."""
-
-
-async def read_zookeeper(zookeeper: FakeZooKeeper) -> Aspects:
+async def read_zookeeper(zookeeper: FakeZooKeeper) -> Stored:
     """Read topics, configs, ACLs, quotas and SCRAM users. Raises ZnodeError, ZooKeeperError."""
     async with connected(zookeeper) as port:
         return _in_zookeeper(await read_contents(port, PlainPasswords(), strict=False))
 
 
-async def observe(read_znodes: Callable[[], Awaitable[Aspects]], nodes: SimulatedNodes, target: Target) -> Observation:
-    """Observe topics, configs, ACLs, quotas and SCRAM users. Raises NodeRequestError, ZnodeError, ZooKeeperError."""
-    controller = None
-    if not target.controllers:
-        facts, dynamic = await read_znodes()
-    elif (controller := nodes.leader) is None:
-        raise NodeRequestError("no controller is active")
-    else:
-        facts, dynamic = await trio.to_thread.run_sync(controller.read, _in_image)
-    settings = partial(_settings, nodes, dynamic)
-    facts = facts | {Aspect.BROKER_CONFIG: {str(broker_id): settings(broker_id) for broker_id in target.brokers}}
-    if controller is not None:
-        facts[Aspect.CONTROLLER_CONFIG] = {"": settings(controller.node_id)}
-    return Observation(listener="simulated", facts=facts)
+class SimulatedBehaviour:
+    """Stands in for the store and for the brokers' responses, which show just what was last read from the store."""
+
+    _stored: Stored
+
+    def __init__(self, read_znodes: Callable[[], Awaitable[Stored]], nodes: SimulatedNodes) -> None:
+        self._read_znodes, self._nodes = read_znodes, nodes
+
+    async def read_stored(self, _port: ZooKeeperPort | None, nodes: Nodes, target: Target) -> Stored:
+        """Read ZooKeeper, or after the copy the log. Raises NodeRequestError, ZnodeError, ZooKeeperError."""
+        self._stored = stored_in_log(await nodes.log.image()) if target.controllers else await self._read_znodes()
+        return self._stored
+
+    async def observe(self, target: Target) -> Observation:
+        """Add the nodes' settings to the stored metadata. Raises NodeRequestError."""
+        settings = partial(_settings, self._nodes, self._stored.dynamic)
+        facts = {**self._stored.facts, Aspect.BROKER_CONFIG: {str(each): settings(each) for each in target.brokers}}
+        if target.controllers:
+            if (controller := self._nodes.leader) is None:
+                raise NodeRequestError("no controller is active")
+            facts[Aspect.CONTROLLER_CONFIG] = {"": settings(controller.node_id)}
+        return Observation(listener="simulated", facts=facts)
 
 
 def _settings(nodes: SimulatedNodes, dynamic: Facts, node_id: int) -> dict[str, str]:
     file = nodes.config(node_id)
     values = {key: file[key] for key in file if key in _DEFAULTS}
-    values |= dynamic.get("", {}) | dynamic.get(str(node_id), {})
+    for broker in ALL_BROKERS, str(node_id):
+        values |= {key: by_broker[broker] for key, by_broker in dynamic.items() if broker in by_broker}
     return {key: meaning for key, meaning in (_default_meanings() | _meanings(values)).items() if meaning is not None}
 
 
@@ -95,56 +91,18 @@ def _meaning(key: str, value: str) -> str:
     return value
 
 
-def _topic_facts(topics: Mapping[str, tuple[str, Mapping[int, list[int]]]], configs: Facts) -> dict[str, Facts]:
-    """Return the ids, partition counts, replicas and configs of topics, in the form that a rehearsal compares."""
-    return {
-        Aspect.TOPIC: {name: {"id": id_, "partitions": str(len(replicas))} for name, (id_, replicas) in topics.items()},
-        Aspect.REPLICAS: {
-            name: {str(number): ",".join(map(str, brokers)) for number, brokers in replicas.items()}
-            for name, (_, replicas) in topics.items()
-        },
-        Aspect.TOPIC_CONFIG: {name: configs.get(name, {}) for name in topics},
-    }
-
-
-def _in_zookeeper(contents: ZkContents) -> Aspects:
-    topics = {
-        name: (topic.assignment.topic_id or "", topic.assignment.partitions)
-        for name, topic in contents.topics.items()
-        if topic.assignment is not None and name not in contents.pending_deletions
-    }
-    facts = _topic_facts(topics, {name: topic.configs or {} for name, topic in contents.topics.items()})
-    facts[Aspect.ACL] = acl_facts(
-        Acl(on.resource_type, on.name, on.pattern_type, each.principal, each.host, each.operation, each.permission_type)
-        for on, entries in contents.acls.items()
-        for each in entries
-    )
-    entities = contents.client_entities.items()
-    facts[Aspect.QUOTA] = quota_facts(
+def _in_zookeeper(contents: ZkContents) -> Stored:
+    stored, entities = stored_in_zookeeper(contents), contents.client_entities.items()
+    quotas = quota_facts(
         (path_entity(path), {key: quota_value(path, key, text) for key, text in held.items() if key not in SCRAM_CODES})
         for path, held in entities
     )
-    facts[Aspect.SCRAM] = scram_facts(
+    users = scram_facts(
         (paths.desanitize(path.rpartition("/")[2]), code, scram_credential(path, held[key]).iterations)
         for path, held in entities
         for key, code in SCRAM_CODES.items()
         if key in held
     )
-    dynamic = contents.broker_configs.items()
-    return facts, {paths.entity_name(path.rpartition("/")[2]) or "": configs for path, configs in dynamic}
-
-
-def _in_image(image: MetadataImage) -> Aspects:
-
-    def configs(kind: ResourceType) -> Facts:
-        return {resource.name: dict(held) for resource, held in image.configs.items() if resource.type == kind}
-
-    topics = {
-        name: (uuid_to_text(topic.id), {number: list(each.replicas) for number, each in topic.partitions.items()})
-        for name, topic in image.topics_by_name.items()
-    }
-    facts = _topic_facts(topics, configs(ResourceType.TOPIC))
-    facts[Aspect.ACL] = acl_facts(image.acls.values())
-    facts[Aspect.QUOTA] = quota_facts(image.client_quotas.items())
-    facts[Aspect.SCRAM] = scram_facts((key.user, key.mechanism, each.iterations) for key, each in image.scram.items())
-    return facts, configs(ResourceType.BROKER)
+    configs = {name: topic.configs or {} for name, topic in contents.topics.items()}
+    facts = {**stored.facts, Aspect.TOPIC_CONFIG: configs, Aspect.QUOTA: quotas, Aspect.SCRAM: users}
+    return stored._replace(facts=facts)

@@ -36,13 +36,15 @@ class Stat(msgspec.Struct, frozen=True, gc=False):
 
     `version` counts changes of the data, `czxid` and `mzxid` are the transactions that created and last
     changed it, `mtime_ms` is the server's wall clock at the last change, `ephemeral_owner` the session id
-    or 0, `num_children` the number of direct children. `acl_version` counts changes of the access list.
+    or 0, `num_children` the number of direct children. `acl_version` counts changes of the access list, and
+    `child_version` the creations and deletions of children.
     """
 
     czxid: int
     mzxid: int
     mtime_ms: int
     version: int
+    child_version: int = 0
     acl_version: int = 0
     ephemeral_owner: int = 0
     num_children: int = 0

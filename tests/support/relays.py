@@ -5,8 +5,10 @@ import select
 import socket
 import struct
 import threading
+import time
 from contextlib import contextmanager, suppress
 from itertools import chain
+from queue import SimpleQueue
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 from pykraft.lab.ports import HOST
@@ -15,6 +17,8 @@ from pykraft.protocol.frame import decode_request_header
 
 READ_BYTES = 65_536
 WATCH_EVENT_XID = -1
+WRITE_CODES = 1, 2, 5, 14, 15
+"""ZooKeeper's operation codes of create, delete, setData, multi and create2."""
 
 
 def relay(port, blocked):
@@ -70,6 +74,38 @@ def watchless_zookeeper(port, on_request):
                 has_connected = True
                 if xid != WATCH_EVENT_XID:
                     target.sendall(frame)
+
+    return _listening(port, serve)
+
+
+def slow_zookeeper(port, delay_s_of):
+    """Yield the address of a proxy to the ZooKeeper at `port`, which delays each write by `delay_s_of(frame)` seconds.
+
+    The requests of a connection keep their order, and arrive even if their client has gone meanwhile.
+    """
+
+    def send(waiting, onward):
+        with suppress(OSError):
+            for due_s, frame in iter(waiting.get, None):
+                time.sleep(max(0, due_s - time.monotonic()))
+                onward.sendall(frame)
+
+    def serve(client, onward):
+        waiting, unread = SimpleQueue(), b""
+        (sender := threading.Thread(target=send, args=(waiting, onward), daemon=True)).start()
+        try:
+            for target, data in _traffic(client, onward):
+                if target is client:
+                    client.sendall(data)
+                    continue
+                unread += data
+                while len(unread) >= (end := 4 + int.from_bytes(unread[:4])):
+                    frame, unread = unread[:end], unread[end:]
+                    is_write = int.from_bytes(frame[8:12]) in WRITE_CODES
+                    waiting.put((time.monotonic() + (delay_s_of(frame) if is_write else 0), frame))
+        finally:
+            waiting.put(None)
+            sender.join()
 
     return _listening(port, serve)
 

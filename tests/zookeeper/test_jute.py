@@ -29,7 +29,7 @@ from pykraft.zookeeper.port import (
 from tests.support.situations import reached
 
 NO_CHROOT = jute.Chroot("")
-STAT = Stat(czxid=1, mzxid=2, mtime_ms=4, version=5, acl_version=7, ephemeral_owner=8, num_children=10)
+STAT = Stat(czxid=1, mzxid=2, mtime_ms=4, version=5, child_version=6, acl_version=7, ephemeral_owner=8, num_children=10)
 STAT_BYTES = struct.pack("!qqqqiiiqiiq", 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11)
 
 

@@ -18,6 +18,7 @@ from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.toolkit.migration.orchestrator.plans.node_files import NodeFile
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
+from pykraft.toolkit.migration.settings.setting_readers import ZOOKEEPER_CONNECT
 
 type ControllerMode = Literal["migration", "kraft"]
 _MODES: Final[Mapping[str, Mode]] = {"migration": Mode.MIGRATION, "kraft": Mode.KRAFT}
@@ -78,13 +79,16 @@ class MigratingControllers(Explained):
         """Stop the running controllers, then start all controllers in `mode`. By default, each keeps its mode.
 
         The mode `kraft` removes the migration settings, as finalizing does. An unformatted disk is formatted first.
-        `overrides` are Kafka settings with `_` for `.`, which also apply to later starts. With `wait`, the call blocks
-        until the controllers have started, unless too few are running to form a majority.
+        `overrides` are Kafka settings with `_` for `.`, which also apply to later starts. With a real ZooKeeper,
+        `zookeeper_connect` can name a proxy in front of it. With `wait`, the call blocks until the controllers have
+        started, unless too few are running to form a majority.
 
         Raises FaultError for an unknown mode, and the error of a controller that does not start.
         """
         _check_mode(mode)
+        address = overrides.pop("zookeeper_connect", None) if isinstance(self._nodes.zookeeper, str) else None
         settings = kafka_settings(overrides, is_checked=isinstance(self._group, ThreadControllers))
+        settings |= {} if address is None else {ZOOKEEPER_CONNECT: str(address)}
         self.stop()
         for node_id, directory in zip(self.node_ids, self.log_dirs, strict=True):
             edit_config(self._nodes.path(node_id), settings)

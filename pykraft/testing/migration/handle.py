@@ -27,6 +27,7 @@ from pykraft.testing.migration.processes import Processes
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
+from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import LostChangesError
 from pykraft.toolkit.migration.orchestrator.decisions.steps import FINALIZED, ROLLBACK_GOAL, STAGES
 from pykraft.toolkit.migration.orchestrator.observation.checks import MISSING_SETTLE_S
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
@@ -285,7 +286,7 @@ class KafkaMigration(Explained):
         """Return to ZooKeeper mode, as `pykraft migration rollback` does. `advance` then begins a new migration.
 
         If the controllers are down, ZooKeeper is compared with the log on their disks.
-        Raises as `advance` does, and ControllerError if the rollback is refused.
+        Raises as `advance` does, and ControllerError if the rollback is refused or could not write a last change.
         """
         self._reach(ROLLBACK_GOAL, "the rollback", accept, timeout_s)
         self._wait_usable(timeout_s, awaits_starts=True)
@@ -337,7 +338,10 @@ class KafkaMigration(Explained):
         ids = [accept] if isinstance(accept, str) else accept
         cluster_class = UnattendedCluster if timeout_s == STEP_TIMEOUT_S else FixtureCluster
         is_settled, self._settled_nodes = self._settled_nodes == self._running_nodes(), None
-        result = self._stages.run(goal, report, timeout_s, ids, cluster_class=cluster_class, is_settled=is_settled)
+        try:
+            result = self._stages.run(goal, report, timeout_s, ids, cluster_class=cluster_class, is_settled=is_settled)
+        except LostChangesError as error:
+            raise ControllerError(str(error)) from None
         outcome = result.outcome
         if outcome is Outcome.TIMED_OUT:
             # The last lines repeat each reason for waiting.

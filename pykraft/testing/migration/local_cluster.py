@@ -76,7 +76,7 @@ class FixtureCluster(LocalCluster):
         faults = InjectedFaults(self._local_nodes.groups[Kind.CONTROLLER])
         state = faults.excuse_status(await super().poll(forward=forward, acquire_lock=acquire_lock))
         state = faults.excuse_lags(state, forward=forward)
-        needs_log = state.is_log_unread and not state.accepts(Code.LOG_UNREADABLE)
+        needs_log = state.is_log_unread and not state.may_restart_quorum and not state.accepts(Code.LOG_UNREADABLE)
         if needs_log and (state.has_no_controller or faults.may_hide_log()):  # Otherwise an election ends the wait.
             return await self._compared_with_disks(state)
         return state

@@ -167,11 +167,14 @@ class ThreadControllers:
         # Below 3.6-IV1 the copy is not a transaction, which only the controllers of those releases allow.
         release = LATEST_PRODUCTION if self._version.is_metadata_transaction_supported else self._version
         options: dict[str, Any] = {"release": release.text, IBP: self._version.text, **own, **self._options}
+        zookeeper = self._zookeeper
+        if isinstance(zookeeper, str):  # A test may have put a proxy in between.
+            zookeeper = config.get(ZOOKEEPER_CONNECT) or zookeeper
         return node_of(
             Path(config.metadata_log_directory or ""),
             node_id=node_id,
             port=config.listeners[config.controller_listener_names[0]].port,
-            zookeeper=self._zookeeper if mode is Mode.MIGRATION else None,
+            zookeeper=zookeeper if mode is Mode.MIGRATION else None,
             cluster_id=None if mode is Mode.MIGRATION else self._cluster_id,
             **options,
         )

@@ -83,7 +83,8 @@ class Znode:
 
     def stat(self) -> Stat:
         mzxid, children = self.mzxid or self.zxid, len(self.children)
-        return Stat(self.zxid, mzxid, self.mtime_ms, self.version, self.acl_version, self.ephemeral_owner, children)
+        versions = self.version, 2 * self.creates - children, self.acl_version
+        return Stat(self.zxid, mzxid, self.mtime_ms, *versions, self.ephemeral_owner, children)
 
 
 _Undo = list[Callable[[], None]]

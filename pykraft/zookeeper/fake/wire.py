@@ -119,9 +119,8 @@ def acl_list(acls: ZkAcls) -> bytes:
 
 
 def stat(node: Znode) -> bytes:
-    """Encode a znode's stat. Its `cversion` counts the creations and the deletions of children."""
-    czxid, children = node.zxid, len(node.children)
-    cversion = 2 * node.creates - children
+    """Encode a znode's stat."""
+    czxid, children, cversion = node.zxid, len(node.children), node.stat().child_version
     return _STAT.pack(
         *(czxid, node.mzxid or czxid, node.ctime_ms, node.mtime_ms, node.version, cversion, node.acl_version),
         *(node.ephemeral_owner, len(node.data or b""), children, node.pzxid or czxid),

@@ -124,6 +124,8 @@ def test_consecutively_created_partition_znodes_are_assumed_to_share_an_acl_if_a
         "a/partitions/1": (6, 0),
         "b/partitions": (7, 0),
     }
-    stats = {f"{TOPICS}/{name}": Stat(zxid, 0, 0, 0, changes) for name, (zxid, changes) in histories.items()}
+    stats = {
+        f"{TOPICS}/{name}": Stat(zxid, 0, 0, 0, acl_version=changes) for name, (zxid, changes) in histories.items()
+    }
     shared = [group for group in preflight_znode_acls.with_equal_acls(stats, stats) if len(group) > 1]
     assert shared == [[f"{TOPICS}/a/partitions", f"{TOPICS}/a/partitions/0"]]

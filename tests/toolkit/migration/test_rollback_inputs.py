@@ -12,7 +12,7 @@ from pykraft.server import snapshots
 from pykraft.testing import controller, kafka_migration, simulated_brokers
 from pykraft.toolkit.log.recovery import repairs
 from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
-from pykraft.toolkit.migration.orchestrator.actions import zookeeper_handback
+from pykraft.toolkit.migration.orchestrator.actions import state_versions
 from pykraft.toolkit.migration.progress.status_facts import status_facts
 from tests.client.live_readers import set_quota, until
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.integration
 def test_a_rollback_needs_many_znode_writes_only_if_log_recovery_greatly_raised_partition_epochs(
     epoch_step, tmp_path, monkeypatch, caplog
 ):
-    built, reported_at, set_data = [], [], zookeeper_handback.SetData
+    built, reported_at, set_data = [], [], state_versions.SetData
 
     def with_step(record, version):
         if hasattr(record, "partition_epoch"):
@@ -34,7 +34,7 @@ def test_a_rollback_needs_many_znode_writes_only_if_log_recovery_greatly_raised_
         reported_at.extend([len(built)] * ("writes are left" in record.getMessage()))
 
     monkeypatch.setattr(repairs, "encode_record", with_step)
-    monkeypatch.setattr(zookeeper_handback, "SetData", lambda *fields: built.append(1) or set_data(*fields))
+    monkeypatch.setattr(state_versions, "SetData", lambda *fields: built.append(1) or set_data(*fields))
     caplog.set_level("INFO", "pykraft.testing.migration")
     monkeypatch.setattr(caplog.handler, "emit", note)
     with kafka_migration(simulated=True, topics={"orders": 2}) as m:
@@ -53,9 +53,7 @@ def test_a_rollback_needs_many_znode_writes_only_if_log_recovery_greatly_raised_
         m.advance("dual-write")
         m.rollback()
     assert epoch_step <= len(built) < 2 * epoch_step + 100  # The controller raises the versions a part of the way.
-    assert [each < zookeeper_handback.WRITES_PER_MULTI_MAX + 100 for each in reported_at[:1]] == [True] * bool(
-        epoch_step
-    )
+    assert [each < state_versions.WRITES_PER_MULTI_MAX + 100 for each in reported_at[:1]] == [True] * bool(epoch_step)
 
 
 @pytest.mark.parametrize("has_beginning", [True, False])

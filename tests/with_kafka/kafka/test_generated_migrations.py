@@ -60,9 +60,6 @@ def happen(cluster):
         cluster.replace_broker(BROKERS[-1])
     elif event != "none":
         cluster.set_quota(None if event == "removed-quota" else 2_000_000)
-        Path("PLAN.toml").write_text(
-            Path("PLAN.toml").read_text().replace("# accept = []", 'accept = ["changed:quota"]')
-        )
 
 
 def begin(cluster, operator):

@@ -14,7 +14,8 @@ import msgspec
 
 from pykraft.common.formats import check_format_version
 from pykraft.toolkit.migration.behaviour.comparison import Difference
-from pykraft.toolkit.migration.behaviour.observation import Observation
+from pykraft.toolkit.migration.behaviour.copy_check import BeforeCopy
+from pykraft.toolkit.migration.behaviour.observation import Facts, Observation
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.ops import get_children, get_data, make_path, require_applied, set_data
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, ZooKeeperPort
@@ -36,12 +37,19 @@ class Baseline(msgspec.Struct, frozen=True, kw_only=True):
     `observation` is from the Unix time `recorded_s`, except that each comparison updates its end offsets. `is_late`
     means that a broker had already left ZooKeeper mode then. `fallen` keeps the end offsets that were seen to decrease,
     since new messages soon hide a decrease.
+
+    `dynamic` has the dynamic broker configs at `recorded_s`, and `unserved` the ids of the stored topics and
+    replicas that the brokers did not show even then. `before_copy` is renewed until the copy, and dropped once the copy
+    has passed its check.
     """
 
     observation: Observation
     recorded_s: float
     is_late: bool = False
     fallen: list[Difference] = []
+    dynamic: Facts | None = None
+    unserved: list[str] = []
+    before_copy: BeforeCopy | None = None
 
 
 class _Head(msgspec.Struct, frozen=True):

@@ -1,8 +1,8 @@
-"""Compares an observation of a cluster with its baseline. Pure."""
+"""Compares an observation of a cluster with its baseline, and with the stored metadata. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -11,13 +11,17 @@ import msgspec
 
 from pykraft.common.wording import some
 from pykraft.config.kafka_config import listener_prefix
+from pykraft.core.controller.configs.topic_definitions import topic_configs
+from pykraft.core.controller.releases import Release
 from pykraft.core.controller.secrets import HIDDEN
 from pykraft.toolkit.migration.behaviour.observation import UNKNOWN_OFFSET, Aspect, EndOffsets, Facts, Observation
+from pykraft.toolkit.migration.behaviour.stored import Stored
 from pykraft.toolkit.migration.codes import Code
 from pykraft.toolkit.migration.findings import finding_id
 from pykraft.toolkit.migration.settings import setting_readers as readers
 
 VALUE_CHARS_MAX: Final = 200
+_LAST_WITH_ZOOKEEPER: Final = Release(3, 9)
 
 EXPECTED_BROKER_CONFIGS: Final = (
     "process.roles", "node.id", "broker.id", "broker.id.generation.enable", "reserved.broker.max.id",
@@ -30,10 +34,10 @@ _CONTROLLER_GROUPS: Final = (readers.DECISIONS, readers.TOPICS, readers.ACCESS)
 
 
 class Difference(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An observed value, such as a topic config, that differs from the pre-migration baseline.
+    """An observed value, such as an ACL, that differs from an earlier one, or from the value in a `store`.
 
-    `before` or `now` is None if the value did not exist at that time. `brokers` has the KRaft-mode brokers with the
-    value `now`, if others have another value.
+    `before` is the expected value. It or `now` is None if there is no such value. `brokers` has the KRaft-mode brokers
+    with the value `now`, if others have another value.
     """
 
     aspect: str
@@ -42,6 +46,7 @@ class Difference(msgspec.Struct, frozen=True, omit_defaults=True):
     before: str | None
     now: str | None
     brokers: tuple[int, ...] = ()
+    store: str = ""
 
     @property
     def id(self) -> str:
@@ -56,11 +61,13 @@ class Difference(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def change(self) -> str:
         where = f" on broker {some(self.brokers)}" if self.brokers else ""
+        if self.store:
+            return f"is {_shown(self.before)} in {self.store}, but {_shown(self.now)}{where or ' on the brokers'}"
         return f"was {_shown(self.before)} and is now {_shown(self.now)}{where}"
 
 
 class _Rule(NamedTuple):
-    """How one aspect of a cluster, such as its ACLs, is compared with the baseline.
+    """How one aspect of a cluster, such as its ACLs, is compared.
 
     Unless `all_subjects` or `all_keys` is set, only the subjects or keys that both observations have are compared.
     """
@@ -84,41 +91,59 @@ _RULES: Final = {
     Aspect.SCRAM: _Rule("the {key} credential of user {subject}", all_subjects=True, all_keys=True),
     Aspect.RESPONSE: _Rule("the response to {subject}"),
 }
-_PLAIN_ASPECTS: Final = (
-    Aspect.RESPONSE,
-    Aspect.ADDRESS,
-    Aspect.ACL,
-    Aspect.QUOTA,
-    Aspect.SCRAM,
-    Aspect.TOPIC_DEFAULT,
-    Aspect.TOPIC_CONFIG,
-    Aspect.REPLICAS,
-)
 
 
-def differences(before: Observation, now: Observation) -> list[Difference]:
-    """Return the differences in the aspects that both observations have, the gravest first.
+def differences(before: Observation, now: Observation, altered: Collection[str] = ()) -> list[Difference]:
+    """Return the differences in what no admin request changes, the gravest first.
 
-    A new topic or broker is no difference, and neither is an end offset that has risen.
+    A new broker is no difference, and neither is an end offset that has risen. `altered` are the dynamic broker configs
+    that clients have changed since `before`.
     """
-    found = [*_fallen(before.end_offsets, now.end_offsets), *_topics(before, now)]
+    found = [*_fallen(before.end_offsets, now.end_offsets)]
     known = set_before(before, now)
     found += (each for each in _controller(before, now) if each not in known)
     found += _brokers(before.facts.get(Aspect.BROKER_CONFIG, {}), now.facts.get(Aspect.BROKER_CONFIG, {}))
-    for aspect in _PLAIN_ASPECTS:
+    for aspect in Aspect.RESPONSE, Aspect.ADDRESS, Aspect.TOPIC_DEFAULT:
         if aspect in before.facts:
             found += _on_any_broker(aspect, before.facts[aspect], now)
-    return found
+    return [each for each in found if not _follows_from(each, altered)]
+
+
+def differences_from_store(stored: Stored, now: Observation) -> list[Difference]:
+    """Return what the brokers show otherwise than ZooKeeper or the metadata log has it."""
+    found: list[Difference] = []
+    if Aspect.TOPIC in now.facts:
+        topics, shown = stored.facts.get(Aspect.TOPIC, {}), now.facts[Aspect.TOPIC]
+        missing = sorted(topics.keys() - shown.keys() - {*now.hidden_topics})
+        found += (Difference(Aspect.TOPIC, name, "id", topics[name]["id"], None) for name in missing)
+        found += (each for each in compared(Aspect.TOPIC, topics, shown) if each.before and each.now)  # Some lack ids.
+    for aspect in Aspect.ACL, Aspect.QUOTA, Aspect.SCRAM, Aspect.REPLICAS:
+        if aspect in stored.facts:
+            found += _on_any_broker(aspect, stored.facts[aspect], now)
+    return [msgspec.structs.replace(each, store=stored.place) for each in found]
+
+
+def altered_configs(before: Facts, now: Facts) -> set[str]:
+    """Return the names of the dynamic broker configs that differ between two readings of a store."""
+    return {name for name in before.keys() | now.keys() if before.get(name) != now.get(name)}
+
+
+def _follows_from(difference: Difference, altered: Collection[str]) -> bool:
+    """Return whether a difference is in one of the `altered` broker configs, or in a topic's default that it sets."""
+    if difference.aspect == Aspect.TOPIC_DEFAULT:
+        definition = topic_configs(_LAST_WITH_ZOOKEEPER).get(difference.subject)
+        return definition is not None and any(each.name in altered for each in definition.synonyms)
+    return difference.aspect in (Aspect.BROKER_CONFIG, Aspect.CONTROLLER_CONFIG) and difference.subject in altered
 
 
 def _on_any_broker(aspect: Aspect, before: Facts, now: Observation) -> Iterator[Difference]:
     """Yield each difference in an aspect once, and name its brokers unless all KRaft-mode brokers have it."""
     holders: dict[Difference, list[int]] = {}
     if aspect in now.facts:
-        holders = {difference: [] for difference in _compared(aspect, before, now.facts[aspect])}
+        holders = {difference: [] for difference in compared(aspect, before, now.facts[aspect])}
     for broker_id, facts in now.access_by_broker.items():
         if aspect in facts:
-            for difference in _compared(aspect, before, facts[aspect]):
+            for difference in compared(aspect, before, facts[aspect]):
                 holders.setdefault(difference, []).append(broker_id)
     for difference, brokers in holders.items():
         is_everywhere = len(brokers) == len(now.access_by_broker)
@@ -129,11 +154,6 @@ def set_before(before: Observation, now: Observation) -> list[Difference]:
     """Return the config differences between controller and brokers that the baseline already had."""
     known = set(_controller(before, before))
     return [each for each in _controller(before, now) if each in known]
-
-
-def recreated_topics(before: Observation, now: Observation) -> set[str]:
-    """Return the names of the topics that have another topic id than in the baseline."""
-    return {each.subject for each in _topics(before, now) if each.key == "id" and each.now}
 
 
 def latest_offsets(before: Observation, now: Observation) -> dict[str, EndOffsets]:
@@ -150,8 +170,9 @@ def latest_offsets(before: Observation, now: Observation) -> dict[str, EndOffset
     return latest
 
 
-def _compared(aspect: Aspect, before: Facts, now: Facts) -> Iterator[Difference]:
-    rule = _RULES[aspect]
+def compared(aspect: str, before: Facts, now: Facts, *, is_whole: bool = False) -> Iterator[Difference]:
+    """Yield the differences in one aspect. With `is_whole`, a subject or key that only one side has always counts."""
+    rule = _Rule("", all_subjects=True, all_keys=True) if is_whole else _RULES[Aspect(aspect)]
     for subject in sorted(before.keys() | now.keys() if rule.all_subjects else before.keys() & now.keys()):
         old, new = before.get(subject, {}), now.get(subject, {})
         if old != new:
@@ -167,15 +188,6 @@ def _fallen(before: Mapping[str, EndOffsets], now: Mapping[str, EndOffsets]) -> 
             for number, (was, offset) in enumerate(zip(old.offsets, new.offsets, strict=False)):
                 if UNKNOWN_OFFSET < offset < was:
                     yield Difference(Aspect.END_OFFSET, name, str(number), str(was), str(offset))
-
-
-def _topics(before: Observation, now: Observation) -> Iterator[Difference]:
-    if Aspect.TOPIC not in before.facts or Aspect.TOPIC not in now.facts:
-        return
-    old, new = before.facts[Aspect.TOPIC], now.facts[Aspect.TOPIC]
-    for name in sorted(old.keys() - new.keys()):
-        yield Difference(Aspect.TOPIC, name, "id", old[name]["id"], None)
-    yield from (each for each in _compared(Aspect.TOPIC, old, new) if each.before)  # A topic may get its first id.
 
 
 def _brokers(before: Facts, now: Facts) -> Iterator[Difference]:

@@ -29,7 +29,7 @@ type Facts = dict[str, dict[str, str]]
 
 
 class Aspect(StrEnum):
-    """A part of a cluster's behaviour that is compared with the baseline, such as its topics or ACLs.
+    """A part of a cluster's behaviour that a migration compares, such as its topics or ACLs.
 
     The value appears in the id of a difference, as in `changed:topic-config:…`.
     """
@@ -63,7 +63,7 @@ class Observation(msgspec.Struct, kw_only=True):
     describes where the other id was found.
 
     In a comparison, `access_by_broker` has the ACLs, quotas and SCRAM users of each KRaft-mode broker, in the form of
-    `facts`. It is empty in a baseline.
+    `facts`. It is empty in a baseline. `hidden_topics` are the stored topics that the login may not describe.
     """
 
     listener: str = ""
@@ -72,6 +72,7 @@ class Observation(msgspec.Struct, kw_only=True):
     gaps: dict[str, str] = {}
     wrong_ids: dict[str, str] = {}
     access_by_broker: dict[int, dict[str, Facts]] = {}
+    hidden_topics: list[str] = []
 
     @property
     def has_mutation_quota(self) -> bool:

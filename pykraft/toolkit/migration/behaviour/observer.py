@@ -35,7 +35,7 @@ from pykraft.protocol.messages.describe_user_scram_credentials_response import D
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.incremental_alter_configs_response import IncrementalAlterConfigsResponseData
 from pykraft.protocol.messages.list_offsets_response import ListOffsetsResponseData
-from pykraft.protocol.messages.metadata_request import MetadataRequestData
+from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.protocol.messages.metadata_response import MetadataResponseData, MetadataResponseTopic
 from pykraft.protocol.uuids import ZERO_UUID
 from pykraft.security.client import ClientSecurity
@@ -71,14 +71,14 @@ class Target(NamedTuple):
     """The cluster to observe.
 
     `brokers` has each broker's listeners by name, in the order in which they are tried. Cluster-wide queries go to the
-    first broker. `controllers` has the KRaft controllers' addresses once they have taken over; before that,
-    `zookeeper_ids` has the topic ids from ZooKeeper. If a `baseline` is given, its listener and its probed topic are
+    first broker. `controllers` has the KRaft controllers' addresses once they have taken over. `stored_ids` has the
+    topic ids from ZooKeeper or the log. If a `baseline` is given, its listener and its probed topic are
     used again, and each of `kraft_brokers` is asked for its own ACLs, quotas and SCRAM users.
     """
 
     brokers: Mapping[int, Mapping[str, Listener]]
     controllers: Sequence[str] = ()
-    zookeeper_ids: Mapping[str, str] = {}
+    stored_ids: Mapping[str, str] = {}
     baseline: Observation | None = None
     with_topic_configs: bool = True
     kraft_brokers: Sequence[int] = ()
@@ -155,11 +155,13 @@ class _Observer:
             metadata = await self._metadata(node)
             topics = {topic.name or "": topic for topic in metadata.topics}
             self._found.facts |= observed.topic_facts(topics.values())
+            await self._find_hidden(node, sorted(self._target.stored_ids.keys() - topics.keys()))
             await self._access(node)
             if self._target.with_topic_configs:
                 await self._topic_configs(node, sorted(topics))
         self._addresses(metadata)
-        self._compare_with_zookeeper(topics)
+        if not self._target.controllers:
+            self._compare_with_zookeeper(topics)
         await self._brokers(topics)
         await self._end_offsets(topics)
         is_broker = metadata.controller_id in self._target.brokers
@@ -236,24 +238,28 @@ class _Observer:
         if not node.supports(ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS, 0):
             self._found.gaps[Aspect.SCRAM] = f"broker {self._first} cannot describe SCRAM users"
             return
-        # No users means all. A broker never responds to a null list that it denies.
-        users = await node.ask(DescribeUserScramCredentialsRequestData([]), DescribeUserScramCredentialsResponseData)
-        if self._is_granted("DescribeUserScramCredentials", users.error_code, Aspect.SCRAM):
-            facts[Aspect.SCRAM] = observed.scram_facts(
-                (user.user, each.mechanism, each.iterations) for user in users.results for each in user.credential_infos
-            )
+        code, users = await scram_users(node)
+        if self._is_granted("DescribeUserScramCredentials", code, Aspect.SCRAM):
+            facts[Aspect.SCRAM] = users
 
     async def _topic_configs(self, node: NodeClient, names: Sequence[str]) -> None:
         defaults: Facts = {}
         configs = await topic_overrides(node, names, defaults)
         self._found.facts |= {Aspect.TOPIC_CONFIG: configs, Aspect.TOPIC_DEFAULT: defaults}
-        if others := [name for name in names if name not in configs]:
+        errors = await _topic_errors(node, undescribed := [name for name in names if name not in configs])
+        # A client may just have deleted a topic.
+        if others := [name for name in undescribed if errors.get(name) != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]:
             self._found.gaps[Aspect.TOPIC_CONFIG] = f"DescribeConfigs is rejected for {some(others)}"
 
-    def _compare_with_zookeeper(self, topics: Mapping[str, MetadataResponseTopic]) -> None:
-        ids = self._target.zookeeper_ids
-        if hidden := sorted(ids.keys() - topics.keys()):
+    async def _find_hidden(self, node: NodeClient, unlisted: Sequence[str]) -> None:
+        """Note which of the topics that Metadata has not listed the login may not describe."""
+        errors = await _topic_errors(node, unlisted)
+        if hidden := [name for name in unlisted if errors.get(name) == ErrorCode.TOPIC_AUTHORIZATION_FAILED]:
+            self._found.hidden_topics = hidden
             self._found.gaps[Aspect.TOPIC] = f"Metadata does not list {some(hidden)}"
+
+    def _compare_with_zookeeper(self, topics: Mapping[str, MetadataResponseTopic]) -> None:
+        ids = self._target.stored_ids
         for name in ids.keys() & topics.keys():
             known = observed.topic_id_text(topics[name].topic_id)
             if known and ids[name] and known != ids[name]:
@@ -347,7 +353,9 @@ class _Observer:
             resource = alter.AlterConfigsResource(ResourceType.TOPIC, name, [change])
             request = alter.IncrementalAlterConfigsRequestData([resource], validate_only=True)
             for result in (await node.ask(request, IncrementalAlterConfigsResponseData)).responses:
-                self._record_validation("IncrementalAlterConfigs with long retention", result.error_code, "new-config")
+                if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # A client has just deleted it.
+                    label = "IncrementalAlterConfigs with long retention"
+                    self._record_validation(label, result.error_code, "new-config")
 
     def _record_validation(self, request: str, code: int, gap: str) -> None:
         if code in _DENIED or code in _TRANSIENT:
@@ -365,6 +373,24 @@ class _Observer:
             result = await _node_config(node, quorum.leader_id)
         if self._is_granted("DescribeConfigs of the controller", result.error_code, Aspect.CONTROLLER_CONFIG):
             self._found.facts[Aspect.CONTROLLER_CONFIG] = {"": observed.node_config(result.configs)}
+
+
+async def _topic_errors(node: NodeClient, names: Sequence[str]) -> dict[str, int]:
+    """Ask Metadata for topics by name, without creating them, and return the error code of each."""
+    errors: dict[str, int] = {}
+    for batch in _batches(names):
+        request = MetadataRequestData([MetadataRequestTopic(name=n) for n in batch], allow_auto_topic_creation=False)
+        errors |= {each.name or "": each.error_code for each in (await node.ask(request, MetadataResponseData)).topics}
+    return errors
+
+
+async def scram_users(node: NodeClient) -> tuple[int, Facts]:
+    """Return the error code of DescribeUserScramCredentials and a broker's users. Raises NodeRequestError."""
+    # No users means all. A broker never responds to a null list that it denies.
+    users = await node.ask(DescribeUserScramCredentialsRequestData([]), DescribeUserScramCredentialsResponseData)
+    return users.error_code, observed.scram_facts(
+        (user.user, each.mechanism, each.iterations) for user in users.results for each in user.credential_infos
+    )
 
 
 async def topic_overrides(node: NodeClient, names: Sequence[str], defaults: Facts) -> Facts:

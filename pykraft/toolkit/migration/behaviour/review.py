@@ -1,4 +1,4 @@
-"""Turns a comparison with the baseline into findings for the operator. Pure."""
+"""Turns a comparison of the cluster's behaviour into findings for the operator. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ from pykraft.toolkit.migration.findings import Acceptances, Finding, Severity, b
 LISTED_MAX: Final = 10
 """The maximum number of differences listed per category. One further finding counts the rest."""
 
-_TOPIC_ASPECTS: Final = Aspect.TOPIC, Aspect.TOPIC_CONFIG, Aspect.REPLICAS
 _ALTER_POLICY: Final = "alter.config.policy.class.name"
 _LOGIN: Final = "give the plan an administrator's login as `broker_command_config`, on a host that reaches the brokers"
 
@@ -28,12 +27,11 @@ def unaccepted(differences: Iterable[Difference], acceptances: Acceptances) -> l
 
 
 def difference_findings(
-    differences: Sequence[Difference], baseline: Baseline, *, can_stop: bool, recreated: Collection[str] = ()
+    differences: Sequence[Difference], baseline: Baseline, *, can_stop: bool, lost: Collection[Difference] = ()
 ) -> list[Finding]:
     """Return findings for the differences: blockers if the migration can still stop, otherwise warnings.
 
-    The differences of an aspect beyond the first LISTED_MAX share one finding. The old values of `recreated` topics
-    belong to deleted topics, so the advice is not to restore them.
+    The differences of an aspect beyond the first LISTED_MAX share one finding. `lost` are those that the copy caused.
     """
     severity = Severity.BLOCKER if can_stop else Severity.WARNING
     since = real_time.utc_text("%Y-%m-%d %H:%M UTC", baseline.recorded_s)
@@ -42,13 +40,14 @@ def difference_findings(
         counts[difference.aspect] += 1
         if counts[difference.aspect] > LISTED_MAX:
             continue
-        is_offset = difference.aspect == Aspect.END_OFFSET
-        cause = "messages may be lost: check the logs of its replicas" if is_offset else f"the baseline is from {since}"
-        action = "Fix it, roll back, or add its id to `accept` in the plan"
-        if difference.aspect in _TOPIC_ASPECTS and difference.subject in recreated:
-            cause += ", and describes an earlier topic of this name, with another topic id"
-            action = "If the topic was created again on purpose, add this finding's id to `accept` in the plan"
-        remedy = f"{cause}. {action}" if can_stop else cause
+        cause = f"the baseline is from {since}"
+        if difference.aspect == Aspect.END_OFFSET:
+            cause = "messages may be lost: check the logs of its replicas"
+        elif difference.store:
+            cause = "a broker does not serve what is stored: its log may say why"
+        elif difference in lost:
+            cause = "the copy from ZooKeeper lacks it, and ZooKeeper shows no client's change of it"
+        remedy = f"{cause}. Fix it, roll back, or add its id to `accept` in the plan" if can_stop else cause
         findings.append(
             Finding(
                 Code.CHANGED, severity, one_line(difference.name), one_line(difference.change), remedy, difference.id

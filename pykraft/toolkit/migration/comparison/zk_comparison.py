@@ -65,6 +65,14 @@ async def missing_operations(
     return operations
 
 
+def unusable_in_zookeeper(image: MetadataImage) -> list[ZkOperation]:
+    """Return the differences that no write can repair, because ZooKeeper-mode brokers could not use the values."""
+    interfaces: list[str] = []
+    with suppress(OSError):  # A service without netlink sockets cannot list them.
+        interfaces = [name for _, name in socket.if_nameindex()]
+    return rollback_losses(image, interfaces)
+
+
 class UnknownSecrets:
     """Replaces `PasswordEncoder` when password.encoder.secret is unknown: an encrypted value equals any string."""
 
@@ -113,9 +121,6 @@ class _Comparison:
         self.contents, self._topics = contents, topics
         self.differing: set[str] | None = None
         self._passwords = passwords
-        self._interfaces: list[str] = []
-        with suppress(OSError):  # A service without netlink sockets cannot list them.
-            self._interfaces = [name for _, name in socket.if_nameindex()]
 
     def differences(self, image: MetadataImage) -> list[ZkOperation]:
         """Return the differences between the znodes that were read and `image`, as ZooKeeper operations.
@@ -133,7 +138,7 @@ class _Comparison:
         else:
             writes = list(_of_znodes(self._planned_again(planner, image, self.differing), self.differing))
             self.differing &= _written_paths(writes)
-        return [*map(self._with_read_error, writes), *rollback_losses(image, self._interfaces)]
+        return [*map(self._with_read_error, writes), *unusable_in_zookeeper(image)]
 
     def _planned_again(self, planner: ZkPlanner, image: MetadataImage, differing: set[str]) -> list[ZkOperation]:
         topics = {paths.topic_of(path) for path in differing}

@@ -16,12 +16,14 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
+from pykraft.common.polling import async_poll
 from pykraft.common.wording import some
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.config.providers import PROVIDERS
 from pykraft.errors import PykraftError
 from pykraft.toolkit.migration.orchestrator.actions.managed_node import ChangeError, CommandError, ManagedNode
+from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import LostChangesError
 from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
 from pykraft.toolkit.migration.orchestrator.coordination import znodes
 from pykraft.toolkit.migration.orchestrator.coordination.lock import (
@@ -53,6 +55,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Delete, Op, 
 POLL_INTERVAL_S: Final = 1.0
 RETRY_S: Final = 60.0
 """The pause after a failed command, in which an operator may fix the cause."""
+PUBLISH_TIMEOUT_S: Final = 60.0
 STALE_REQUEST: Final = "the agent was away when the change was requested, so the health checks have to be repeated"
 
 
@@ -280,7 +283,7 @@ async def _follow_goal(
     state = await read_state(port)
     if state.goal in ("", state.reached):
         return
-    result = None
+    result, lost, cluster.step_failure = None, "", ""
     async with background_tasks() as nursery:
         nursery.start_soon(_cancel_when_changed, port, state, nursery.cancel_scope)
         # The operator approved the changes when setting the goal.
@@ -299,12 +302,26 @@ async def _follow_goal(
                 result = None
                 reporter(f"comparing again in {RETRY_S:g} s; restart the agents if you change `accept` in their plans")
                 await trio.sleep(RETRY_S)
+        except LostChangesError as error:  # A retry would go on, and the operator's command would report a success.
+            reporter(lost := str(error))
+            await _until_published(cluster, lost)
         except (ChangeError, SettingsError) as error:
             reporter(f"{error}; retrying in {RETRY_S:g} s")
             await trio.sleep(RETRY_S)
-    cluster.step_failure = ""
-    if result is not None:  # A refused rollback ends the goal too.
+    cluster.step_failure = lost
+    if result is not None or lost:  # A refused rollback ends the goal too.
         await update_state(port, reached=state.goal)
+
+
+async def _until_published(cluster: AgentsCluster, failure: str) -> None:
+    """Wait until this agent's report has the failure of its step, where the operator's command finds it."""
+
+    async def is_published() -> bool:
+        with suppress(ZooKeeperError):
+            return any(report.step_failure == failure for report in (await cluster.present_reports()).values())
+        return False
+
+    await async_poll(is_published, PUBLISH_TIMEOUT_S)
 
 
 async def _cancel_when_changed(port: ZooKeeperPort, followed: SharedState, scope: trio.CancelScope) -> None:

@@ -1,4 +1,9 @@
-"""Decides when a migration records the cluster's behaviour, and when it compares the cluster with that baseline."""
+"""Decides when a migration records the cluster's behaviour, and what it compares the cluster with.
+
+* What no admin request changes, such as addresses, defaults and policies, must be as in the baseline.
+* Topics, ACLs, quotas and users must be as in the store that the brokers read now.
+* The copy from ZooKeeper must have what the brokers showed before it, except for the changes of clients.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +15,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.client.metadata_log import read_image
 from pykraft.client.quorum import NodeRequestError
-from pykraft.client.zk_reader import topic_names
+from pykraft.client.zk_reader import read_contents
 from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.formats import FormatVersionError
@@ -19,20 +25,27 @@ from pykraft.common.polling import async_poll
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol, parse_protocol
+from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.core.migration.zk_contents import PlainPasswords
 from pykraft.toolkit.migration.behaviour import review
 from pykraft.toolkit.migration.behaviour.baseline import Baseline, delete_baseline, read_baseline, write_baseline
 from pykraft.toolkit.migration.behaviour.comparison import (
     Difference,
+    altered_configs,
     differences,
+    differences_from_store,
     latest_offsets,
-    recreated_topics,
     set_before,
 )
+from pykraft.toolkit.migration.behaviour.copy_check import lost_in_copy, traces_so_far
 from pykraft.toolkit.migration.behaviour.listener import Listener
 from pykraft.toolkit.migration.behaviour.observation import Aspect, Observation
 from pykraft.toolkit.migration.behaviour.observer import Logins, Target, observe
+from pykraft.toolkit.migration.behaviour.stored import Stored, stored_in_log, stored_in_zookeeper
 from pykraft.toolkit.migration.codes import Code
+from pykraft.toolkit.migration.comparison.live_comparison import NoAuthTolerantClient
 from pykraft.toolkit.migration.findings import Acceptances, Finding, Severity
+from pykraft.toolkit.migration.log_history.leaders_log import CONTROLLER_TIMEOUT_S, LeadersLog
 from pykraft.toolkit.migration.orchestrator.coordination.tightening import acls_of_state
 from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
@@ -40,14 +53,16 @@ from pykraft.toolkit.migration.progress.zk_survey import registered_brokers
 from pykraft.toolkit.migration.settings.setting_readers import CONTROL_PLANE_LISTENER
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZooKeeperError
-from pykraft.zookeeper.ops import get_data_many
-from pykraft.zookeeper.port import DataResult, ZooKeeperPort
+from pykraft.zookeeper.port import ZooKeeperPort
 
 CONFIRM_S: Final = 10.0
 """How long a difference must persist to be reported, since a restarted broker may briefly lack metadata."""
-CONFIRM_PAUSE_S: Final = 2.0
+CONFIRM_PAUSE_S: Final = 0.5
 UNREACHABLE_ID: Final = f"{Code.NOT_COMPARED}:unreachable"
-type ReadTopicIds = Callable[[ZooKeeperPort], Awaitable[dict[str, str]]]
+_LEFT_TO_THE_STORE: Final = Aspect.REPLICAS, Aspect.TOPIC_CONFIG, Aspect.ACL, Aspect.QUOTA, Aspect.SCRAM
+"""The aspects that a baseline does not keep. It keeps the topics, to probe the policies with the same one."""
+
+type ReadStored = Callable[[ZooKeeperPort | None, Nodes, Target], Awaitable[Stored]]
 
 
 class Occasion(Enum):
@@ -61,21 +76,30 @@ class Occasion(Enum):
 
 
 class Nodes(NamedTuple):
-    """How to reach the cluster: one broker's config, for the listener names, and the controllers' addresses."""
+    """How to reach the cluster: one broker's config, for the listener names, and the controllers' addresses and log."""
 
     broker: KafkaConfig
     controllers: Sequence[str]
+    log: LeadersLog
+
+
+class _Look(NamedTuple):
+    """A reading of the store, the observation that followed it, and the unaccepted differences."""
+
+    stored: Stored
+    shown: Observation
+    changed: list[Difference]
 
 
 class BehaviourCheck:
     """Records the cluster's behaviour and compares it at later steps.
 
-    `observe` and `read_topic_ids` may be replaced for simulated brokers.
+    `observe` and `read_stored` may be replaced for simulated brokers.
     """
 
     def __init__(self, logins: Logins, acceptances: Acceptances) -> None:
         self.observe: Callable[[Target], Awaitable[Observation]] = partial(observe, logins)
-        self.read_topic_ids: ReadTopicIds = _topic_ids
+        self.read_stored: ReadStored = _read_stored
         self._acceptances = acceptances
         self._baseline: Baseline | None = None
 
@@ -89,7 +113,7 @@ class BehaviourCheck:
         """
         is_finalizing = state.has_begun_finalizing
         is_restarting = any(n.kind is Kind.BROKER and (n.is_due or n.is_starting or not n.runs) for n in state.nodes)
-        if is_restarting or (is_finalizing and occasion is not Occasion.REACHED):
+        if is_restarting or state.wrong_users or (is_finalizing and occasion is not Occasion.REACHED):
             return []  # Nothing may delay the end of a restart, or of finalizing.
         can_stop = not is_finalizing and occasion is not Occasion.ROLLED_BACK
         try:
@@ -120,22 +144,40 @@ class BehaviourCheck:
         has_baseline = baseline is not None and bool(baseline.observation.listener)
         if not has_baseline and not can_stop:
             return []
-        target = await _target(port, state, nodes, self.read_topic_ids)
+        target, lost = await _target(port, state, nodes), list[Difference]()
+        traces = None if port is None or _is_kraft_in_charge(state) else await traces_so_far(port)
         if can_stop and not (is_begun and has_baseline):
-            now = await self.observe(target)
-            baseline = Baseline(observation=now, recorded_s=real_time.time(), is_late=is_begun)
+            stored, now, changed = await self._compare(port, state, nodes, target, None)
+            unserved = [each for each in changed if each.aspect in (Aspect.TOPIC, Aspect.REPLICAS)]
+            changed = [each for each in changed if each not in unserved]
+            baseline = Baseline(
+                observation=_for_a_baseline(now),
+                recorded_s=real_time.time(),
+                is_late=is_begun,
+                dynamic=stored.dynamic,
+                unserved=[each.id for each in unserved],
+            )
             findings = review.policy_findings(now)
         else:
             assert baseline is not None
-            now, changed = await self._compare(baseline, target._replace(baseline=baseline.observation))
-            recreated = recreated_topics(baseline.observation, now)
-            findings = review.difference_findings(changed, baseline, can_stop=can_stop, recreated=recreated)
+            stored, now, changed = await self._compare(port, state, nodes, target, baseline)
+            if port is not None and baseline.before_copy is not None and state.is_dual_write:
+                lost = await lost_in_copy(
+                    port, baseline.before_copy, await nodes.log.image(), partial(_copy, nodes.log)
+                )
+                lost = review.unaccepted(lost, self._acceptances)
             offsets = latest_offsets(baseline.observation, now)
             baseline = msgspec.structs.replace(
                 baseline,
                 observation=msgspec.structs.replace(baseline.observation, end_offsets=offsets),
                 fallen=[each for each in changed if each.aspect == Aspect.END_OFFSET],
+                before_copy=None if state.is_dual_write and not lost else baseline.before_copy,
             )
+            findings = []
+        if traces is not None:
+            baseline = msgspec.structs.replace(baseline, before_copy=traces.having(now, stored))
+        changed = [*{each.id: each for each in (*changed, *lost)}.values()]
+        findings += review.difference_findings(changed, baseline, can_stop=can_stop, lost=lost)
         if port is not None and can_stop and occasion is not Occasion.DRY_RUN:
             if baseline != self._baseline:
                 await write_baseline(port, baseline, await acls_of_state(port))
@@ -148,30 +190,79 @@ class BehaviourCheck:
             findings += review.difference_findings(inherited, baseline, can_stop=False)
         return findings + review.gap_findings(now)
 
-    async def _compare(self, baseline: Baseline, target: Target) -> tuple[Observation, list[Difference]]:
-        """Observe the cluster, and return the observation with its unaccepted differences from the baseline.
+    async def _compare(
+        self, port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes, target: Target, baseline: Baseline | None
+    ) -> _Look:
+        """Observe the cluster, and compare it with the store and, if there is one, with the baseline.
 
-        A difference counts only if it persists, except that a decreased end offset always counts.
+        A difference counts only if the brokers keep showing that value, since a client may just have changed it. A
+        decreased end offset always counts.
         """
-        fallen = {each.id: each for each in review.unaccepted(baseline.fallen, self._acceptances)}
+        fallen = {
+            each.id: each for each in review.unaccepted([] if baseline is None else baseline.fallen, self._acceptances)
+        }
+        last: _Look | None = None
 
-        async def compare() -> tuple[Observation, list[Difference]]:
-            now = await self.observe(target)
-            found = differences(baseline.observation, now)
-            others = []
-            for difference in review.unaccepted(found, self._acceptances):
-                if difference.aspect == Aspect.END_OFFSET:
-                    fallen.setdefault(difference.id, difference)
-                else:
-                    others.append(difference)
-            return now, others
+        async def look() -> _Look:
+            nonlocal last
+            stored = await self.read_stored(port, nodes, target)
+            ids = {name: topic["id"] for name, topic in stored.facts.get(Aspect.TOPIC, {}).items()}
+            before = None if baseline is None else baseline.observation
+            shown = await self.observe(target._replace(baseline=before, stored_ids=ids))
+            if len({*_broker_modes(state).values()}) > 1:  # Another broker, with other defaults, may be the first now.
+                shown.facts.pop(Aspect.TOPIC_DEFAULT, None)
+            found = review.unaccepted(_differences(baseline, stored, shown), self._acceptances)
+            for each in found:
+                if each.aspect == Aspect.END_OFFSET:
+                    fallen.setdefault(each.id, each)
+            changed = [each for each in found if each.aspect != Aspect.END_OFFSET]
+            if last is not None:
+                lasting = {(each.id, each.now) for each in last.changed}
+                changed = [each for each in changed if (each.id, each.now) in lasting]
+                shown.wrong_ids = {
+                    name: place for name, place in shown.wrong_ids.items() if name in last.shown.wrong_ids
+                }
+            last = _Look(stored, shown, changed)
+            return last
 
-        now, others = await compare()
-        if others:  # A broker's time to catch up begins now, since one observation can take longer than CONFIRM_S.
-            now, others = await async_poll(
-                compare, CONFIRM_S, until=lambda last: not last[1], interval_s=CONFIRM_PAUSE_S
-            )
-        return now, [*fallen.values(), *others]
+        def is_clean(result: _Look) -> bool:
+            return not result.changed and not result.shown.wrong_ids
+
+        if not is_clean(result := await look()):  # One observation can take longer than CONFIRM_S.
+            result = await async_poll(look, CONFIRM_S, until=is_clean, interval_s=CONFIRM_PAUSE_S)
+        return result._replace(changed=[*fallen.values(), *result.changed])
+
+
+def _differences(baseline: Baseline | None, stored: Stored, shown: Observation) -> list[Difference]:
+    found = differences_from_store(stored, shown)
+    if baseline is None:
+        return found
+    altered = () if baseline.dynamic is None else altered_configs(baseline.dynamic, stored.dynamic)
+    unserved = {*baseline.unserved}
+    return [*differences(baseline.observation, shown, altered), *(each for each in found if each.id not in unserved)]
+
+
+def _for_a_baseline(shown: Observation) -> Observation:
+    facts = {aspect: each for aspect, each in shown.facts.items() if aspect not in _LEFT_TO_THE_STORE}
+    return msgspec.structs.replace(shown, facts=facts, hidden_topics=[])
+
+
+async def _read_stored(port: ZooKeeperPort | None, nodes: Nodes, target: Target) -> Stored:
+    """Read the store of the broker that has migrated furthest. What the login may not read counts as not stored."""
+    if target.kraft_brokers or port is None:
+        return stored_in_log(await nodes.log.image())
+    reader = NoAuthTolerantClient(port)
+    stored = stored_in_zookeeper(await read_contents(reader.port, PlainPasswords(), strict=False))
+    if any(path.startswith(paths.ACLS_LITERAL) for path in reader.paths):  # That also begins the prefixed ones' paths.
+        return stored._replace(facts={aspect: each for aspect, each in stored.facts.items() if aspect != Aspect.ACL})
+    return stored
+
+
+async def _copy(log: LeadersLog) -> MetadataImage:
+    """Return the metadata at the end of the copy, or that of a snapshot which has replaced those records."""
+    async with log.search.connected(CONTROLLER_TIMEOUT_S) as (node, quorum):
+        until_copy = quorum._replace(high_watermark=min(quorum.high_watermark, log.leaders.copy_offset + 1))
+        return await read_image(node, until_copy, lambda record, offset: None)
 
 
 def _broker_modes(state: ClusterState) -> dict[int, Mode]:
@@ -183,13 +274,11 @@ def _is_kraft_in_charge(state: ClusterState) -> bool:
     return state.is_final or (holder is not None and holder.is_kraft)
 
 
-async def _target(
-    port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes, read_topic_ids: ReadTopicIds
-) -> Target:
+async def _target(port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes) -> Target:
     """Choose the brokers, listeners and controllers to query for the comparison with the baseline.
 
     Cluster-wide queries go to the broker that has migrated furthest, so that a difference shows after the first restart
-    of a stage. Topic configs are read only while all brokers are in the same mode.
+    of a stage. After the copy, topic configs are read only while all brokers are in the same mode.
     """
     modes = _broker_modes(state)
     listeners = await advertised_listeners(port, state, modes)
@@ -205,8 +294,7 @@ async def _target(
     return Target(
         brokers,
         controllers=nodes.controllers if is_kraft else (),
-        zookeeper_ids={} if is_kraft or port is None else await read_topic_ids(port),
-        with_topic_configs=len(set(modes.values())) == 1,
+        with_topic_configs=len(set(modes.values())) == 1 or not is_kraft,
         kraft_brokers=[broker_id for broker_id in brokers if modes[broker_id] is Mode.KRAFT],
     )
 
@@ -231,14 +319,3 @@ async def advertised_listeners(
                 for each in registration.listeners
             }
     return found
-
-
-async def _topic_ids(port: ZooKeeperPort) -> dict[str, str]:
-    """Return the id of each topic in ZooKeeper that is not marked for deletion, or "" for a topic without an id."""
-    existing, deleted = await topic_names(port)
-    names, ids = sorted(set(existing) - set(deleted)), {}
-    for name, result in zip(names, await get_data_many(port, [paths.topic(name) for name in names]), strict=True):
-        if isinstance(result, DataResult):
-            with suppress(znodes.ZnodeError):  # The preflight reports such a znode.
-                ids[name] = znodes.decode_topic_assignment(name, result.data).topic_id or ""
-    return ids

@@ -33,6 +33,7 @@ from pykraft.toolkit.migration.orchestrator.actions.last_change import (
     with_last_change,
 )
 from pykraft.toolkit.migration.orchestrator.actions.managed_node import CommandError, Execute, ManagedNode
+from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import ZooKeeperHandback
 from pykraft.toolkit.migration.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
 from pykraft.toolkit.migration.orchestrator.coordination.lock import MigrationLock, read_state
 from pykraft.toolkit.migration.orchestrator.decisions.node_change import NodeChange, commands_of
@@ -55,6 +56,7 @@ from pykraft.toolkit.migration.orchestrator.observation.broker_views import List
 from pykraft.toolkit.migration.orchestrator.observation.config_check import ConfigCheck
 from pykraft.toolkit.migration.orchestrator.observation.discarded_logs import DiscardedLogs
 from pykraft.toolkit.migration.orchestrator.observation.failover import brokers_not_following
+from pykraft.toolkit.migration.orchestrator.observation.user_check import UserCheck
 from pykraft.toolkit.migration.orchestrator.plans import shared_hosts
 from pykraft.toolkit.migration.orchestrator.plans.cluster_files import ClusterFiles
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import (
@@ -84,6 +86,14 @@ CONCURRENT_CHECKS_MAX: Final = 10
 DAY_S: Final = 86_400
 CATCH_UP_S: Final = 60.0
 """How long after its restart a broker may be outside the ISR of a recreated topic without a warning."""
+
+INTERRUPTED_HANDBACK: Final = (
+    "a rollback has stopped controllers without writing the last changes of their log to ZooKeeper, so these"
+    " controllers have to run once more"
+)
+_SLOW_WRITES: Final = (
+    "/migration moves but is behind the log, so these writes may only be slow. Cause no failover while it catches up"
+)
 
 type Connect = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
@@ -141,7 +151,9 @@ class PlannedCluster:
         self.behaviour = BehaviourCheck(Logins(self._broker_login, self.security), self.acceptances)
         self.following: FollowingCheck | None = FollowingCheck(partial(ListeningBrokers, self._broker_login))
         self.config_check: ConfigCheck | None = ConfigCheck()
+        self.user_check = UserCheck(self.acceptances)
         self.discarded_logs = DiscardedLogs()
+        self.handback = ZooKeeperHandback(self.security, self.acceptances, self._start_soon)
         self._has_announced_further_restarts = False
         self.read_stored: survey.ReadStored = survey.stored_metadata
         self.read_partitions: ReadPartitions = partitions.partitions_in_zookeeper
@@ -203,6 +215,9 @@ class PlannedCluster:
         async with background_tasks() as self._nursery:
             yield self
 
+    def _start_soon(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:
+        self._nursery.start_soon(task, *arguments)
+
     # -- polling ---------------------------------------------------------------------------------------------------
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
@@ -224,6 +239,8 @@ class PlannedCluster:
             if not all(is_seen(state, node) for node in state.controllers):
                 with suppress(ZooKeeperError):  # ZooKeeper knows the last change, but may be gone already.
                     state = await self._poll_with_zookeeper(nodes, forward=forward, acquire_lock=acquire_lock)
+        if forward or not state.is_claimed:  # A poll without the lock shows no claim either.
+            self.handback.forget()
         if state.lock_owner is None:
             state = self._with_shared_hosts(state) if forward else state
             self.state, self.changed = state, None
@@ -268,11 +285,16 @@ class PlannedCluster:
         if state.missing:  # The advice is a failover, before which the hazards have to be repaired.
             with suppress(NodeRequestError):
                 state = await self._with_hazards(state, None)
-        behind = await self._brokers_behind(port, state)
+        is_unread = is_log_unread(state) and not self.handback.has_last_changes
+        may_restart = is_unread and last is not None and last.may_restart is True
+        may_restart &= state.has_no_controller or not is_last_change_a_stop(state, self.lock.state)  # Not an election.
         return msgspec.structs.replace(
             state,
-            behind=behind,
-            is_log_unread=is_log_unread(state, self.lock.state),
+            warnings=[*state.warnings, INTERRUPTED_HANDBACK] if may_restart else state.warnings,
+            behind=await self._brokers_behind(port, state),
+            has_later_epoch=await checks.has_later_epoch(port, self.partitions),
+            is_log_unread=is_unread,
+            may_restart_quorum=may_restart,
             is_last_change_a_stop=is_last_change_a_stop(state, self.lock.state),
         )
 
@@ -312,13 +334,15 @@ class PlannedCluster:
         return msgspec.structs.replace(state, hazards=hazards, unchecked_brokers=unchecked)
 
     async def _with_wrong_configs(self, port: ZooKeeperPort, state: ClusterState) -> ClusterState:
-        """Add to the hazards the topics whose configs differ from the log on a broker that is in KRaft mode."""
+        """Add the topic configs and the users that a broker in KRaft mode has otherwise than the log."""
         if self.config_check is None or self.log is None or not self.checks_hazards:
             return state
         listeners = await advertised_listeners(port, state, {node.node_id: node.mode for node in state.nodes})
         brokers = ListeningBrokers(self._broker_login, listeners)
         found = await self.config_check.findings(self.log.image, brokers.topic_overrides)
-        return msgspec.structs.replace(state, hazards=[*self.acceptances.apply(found), *state.hazards])
+        wrong_users, gaps = await self.user_check.compare(self.log.image, brokers.scram_users)
+        hazards = [*self.acceptances.apply([*found, *gaps]), *state.hazards]
+        return msgspec.structs.replace(state, hazards=hazards, wrong_users=wrong_users)
 
     async def _brokers_behind(self, port: ZooKeeperPort, state: ClusterState) -> list[int]:
         """During a rollback, return the brokers that do not yet follow the new ZooKeeper-mode controller.
@@ -421,7 +445,7 @@ class PlannedCluster:
 
     async def _compared(self, port: ZooKeeperPort, state: ClusterState, *, forward: bool) -> ClusterState:
         """Compare ZooKeeper with the metadata log, and return `state` with the differences and warnings added."""
-        compare = partial(self._compare, port, state.status, forward=forward)
+        compare = partial(self._compare, port, state, forward=forward)
         found = await self._last_comparison.result(compare, self.reuse_s)
         return msgspec.structs.replace(
             state,
@@ -431,21 +455,30 @@ class PlannedCluster:
             warnings=[*state.warnings, *found.warnings],
         )
 
-    async def _compare(self, port: ZooKeeperPort, status: StatusFacts | None, *, forward: bool) -> _Comparison:
+    async def _compare(self, port: ZooKeeperPort, state: ClusterState, *, forward: bool) -> _Comparison:
         assert self.log is not None
-        missing, unchecked = await checks.missing_writes(
-            port, self.log.image, self.controller, None, self.acceptances, forward=forward
-        )
+        status = state.status
+        assert status is not None
+        stored_offset = await checks.stored_offset(port)
+        if forward:
+            missing, unchecked = await checks.missing_writes(
+                port, self.log.image, self.controller, None, self.acceptances, forward=True
+            )
+        else:
+            missing, unchecked = await self.handback.compare(port, self.log, state, self.controller)
         repairs = list[str]()
-        if status is not None and status.has_kafkas_problems and has_taken_over(status):
+        if status.has_kafkas_problems and has_taken_over(status):
             repairs = await manual_repairs(port, status.image, missing)
         subjects = list(dict.fromkeys(operation.subject for operation in missing))
-        return _Comparison(subjects, await checks.both_values(port, missing), repairs, unchecked)
+        values = await checks.both_values(port, missing)
+        if missing and stored_offset < await checks.stored_offset(port) < status.image.offset:
+            values.append(_SLOW_WRITES)
+        return _Comparison(subjects, values, repairs, unchecked)
 
     def _is_rollback_due(self, nodes: Sequence[NodeState], status: StatusFacts | None) -> bool:
-        """Whether a rollback is about to make its first change, or to stop a controller."""
+        """Whether a rollback is about to make its first change, or to stop a controller of a working quorum."""
         holder = None if status is None or status.zookeeper is None else status.zookeeper.controller
-        if holder is None or not holder.is_kraft:
+        if holder is None or not holder.is_kraft or self.handback.has_last_changes:
             return False
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
         return len(modes) == 1 or self.state is None or bool(self.state.missing)
@@ -485,11 +518,12 @@ class PlannedCluster:
 
     @property
     def controller(self) -> KafkaConfig:
-        """The config of the controller with the lowest id.
+        """The config of the controller with the lowest id, among those with the settings that the migration adds.
 
-        It supplies the quorum's addresses and password.encoder.secret.
+        It supplies the quorum's addresses and password.encoder.secret, which a rollback removes at a controller's stop.
         """
-        return parse(self.settings[min(self.plan.controllers.hosts)].text)
+        first = min(self.plan.controllers.hosts, key=lambda each: (self.settings[each].before is None, each))
+        return parse(self.settings[first].text)
 
     @property
     def brokers(self) -> dict[int, KafkaConfig]:
@@ -540,7 +574,8 @@ class PlannedCluster:
     async def review(self, occasion: Occasion) -> list[Finding]:
         """Record or compare the cluster's behaviour as of the last poll. Raises as `BehaviourCheck.review` does."""
         assert self.state is not None
-        nodes = Nodes(self.brokers[min(self.plan.brokers.hosts)], controller_addresses(self.controller))
+        assert self.log is not None
+        nodes = Nodes(self.brokers[min(self.plan.brokers.hosts)], controller_addresses(self.controller), self.log)
         return await self.behaviour.review(self.port if self.state.zookeeper else None, self.state, nodes, occasion)
 
     def worded(self, step: Step) -> Step:

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 import trio
 
-from pykraft.client.quorum import NodeRequestError, call_election, connected_to_leader
+from pykraft.client.quorum import NodeRequestError, call_election, connected_to_leader, is_majority
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.protocol.messages.unregister_broker_response import UnregisterBrokerResponseData
@@ -19,16 +19,14 @@ from pykraft.toolkit.migration.orchestrator.actions import leaderships
 from pykraft.toolkit.migration.orchestrator.actions.last_change import begun_change
 from pykraft.toolkit.migration.orchestrator.actions.managed_node import ChangeError, CommandError
 from pykraft.toolkit.migration.orchestrator.actions.shell import in_shell
-from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import ZooKeeperHandback
 from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
-from pykraft.toolkit.migration.orchestrator.decisions.state import NodeState
+from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, NodeState
 from pykraft.toolkit.migration.orchestrator.decisions.steps import Action, Step
 from pykraft.toolkit.migration.orchestrator.observation import partitions
 from pykraft.toolkit.migration.orchestrator.plans import placeholders
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, controller_addresses
 from pykraft.toolkit.migration.orchestrator.progress import Reporter
 from pykraft.toolkit.migration.progress import zk_survey as survey
-from pykraft.toolkit.migration.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.port import ZooKeeperPort
 
@@ -36,12 +34,18 @@ NOTIFY_TIMEOUT_S: Final = 60.0
 _UNREGISTERED: Final = (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED)
 
 
+def _ends_majority(state: ClusterState, stopping: NodeState) -> bool:
+    """Return whether the voters that still run after a controller's stop are too few to commit a record."""
+    assert state.status is not None
+    running = {node.node_id for node in state.controllers if node.runs} - {stopping.node_id}
+    return not is_majority(running, state.status.voters)
+
+
 class Executor:
     """Executes migration steps, based on the cluster's last poll. The plan's commands run on this host."""
 
     def __init__(self, cluster: PlannedCluster) -> None:
         self._cluster = cluster
-        self._release = ZooKeeperHandback()
         self.report: Reporter = lambda text: None
         """Receives the progress of a long step."""
 
@@ -74,16 +78,22 @@ class Executor:
             addresses, cluster_id = controller_addresses(self._cluster.controller), await survey.read_cluster_id(port)
             await call_election(addresses, cluster_id, CONTROLLER_TIMEOUT_S, self._cluster.security)
         elif step.action is Action.RELEASE:
-            last = self._cluster.lock.state.last
-            self._cluster.warnings += await self._release.release(
-                port, self.report, is_prepared=last is not None and last.raised_versions
-            )
+            await self._release(port)
         elif step.action is Action.UNREGISTER:
             await self._unregister(step.removed)
         elif step.action is Action.RESTORE_LEADERS:
             await self._restore_leaders(port)
         else:
             await self._execute_change(port, step)
+
+    async def _release(self, port: ZooKeeperPort) -> None:
+        cluster, last = self._cluster, self._cluster.lock.state.last
+        cluster.warnings += await cluster.handback.release(
+            port,
+            max((each.controller_epoch for each in cluster.partitions), default=-1),
+            self.report,
+            is_prepared=last is not None and last.raised_versions,
+        )
 
     async def _execute_change(self, port: ZooKeeperPort, step: Step) -> None:
         node, state, log = step.node, self._cluster.state, self._cluster.log
@@ -96,9 +106,11 @@ class Executor:
         if step.discards_log and state.status is not None and (broker := state.status.image.brokers.get(node.node_id)):
             last = msgspec.structs.replace(last, epoch_before=broker.epoch)
             self._cluster.discarded_logs.epochs_before[broker.id] = broker.epoch
-        follows_log = last.is_stop(node.kind) and state.is_claimed and state.status is not None
-        if follows_log and await self._release.prepare(port, log, self.report):
-            last = msgspec.structs.replace(last, raised_versions=True)
+        if last.is_stop(node.kind) and state.is_claimed and state.status is not None:
+            may_restart = await self._cluster.handback.prepare(
+                port, log, state, self._cluster.controller, self.report, ends_majority=_ends_majority(state, node)
+            )
+            last = msgspec.structs.replace(last, raised_versions=True, may_restart=may_restart)
         await self._cluster.lock.begin_change(
             port,
             node.node_id,
@@ -109,10 +121,7 @@ class Executor:
             last=last,
         )
         self._cluster.changed = node.node_id
-        async with background_tasks() as nursery:
-            if follows_log:
-                nursery.start_soon(self._release.follow, log)
-            await self._change(step, node)
+        await self._change(step, node)
         await self._cluster.lock.end_change(port)
 
     async def _change(self, step: Step, node: NodeState) -> None:

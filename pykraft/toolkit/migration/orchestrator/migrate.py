@@ -134,7 +134,7 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
             polled = await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False)
             step = next_step(polled, phases)
             if step.action is Action.REFUSE or changes_left(polled, phases):  # The agents record a refusal as reached.
-                progress.report("\n".join(step.reasons) or REFUSED_BY_AGENTS)
+                progress.report("\n".join(cluster.step_failures() or step.reasons) or REFUSED_BY_AGENTS)
                 return Outcome.REFUSED
             progress.warn(warnings(polled, phases))
             return Outcome.REACHED

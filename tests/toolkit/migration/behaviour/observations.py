@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 
 from pykraft.toolkit.migration.behaviour.observation import EndOffsets, Observation
+from pykraft.toolkit.migration.behaviour.stored import IN_LOG, Stored
 from pykraft.toolkit.migration.settings.setting_readers import ACL_AUTHORIZER
 
 _BROKER = {
@@ -29,6 +30,12 @@ _FACTS = {
     "scram": {"ann": {"SCRAM-SHA-256": "4096 iterations"}},
     "response": {"CreateTopics with defaults": {"": "partitions=4, replicas=3"}},
 }
+
+
+def stored(*changes, dynamic=None) -> Stored:
+    """Return a store with the metadata of `observation(*changes)`."""
+    facts = observation(*changes).facts
+    return Stored(IN_LOG, {each: facts[each] for each in ("topic", "replicas", "acl", "quota", "scram")}, dynamic or {})
 
 
 def observation(*changes: tuple[str, str, str | None, str | None], offsets=(10, 20), topic_id="AAA") -> Observation:

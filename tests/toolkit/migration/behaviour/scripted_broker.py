@@ -67,6 +67,11 @@ class ScriptedBroker:
                 metadata.MetadataResponseBroker(id_, "not-registered", 1, "rack-a") for id_ in self.known_brokers
             ]
             response.topics = [metadata.MetadataResponseTopic(0, "orders", TOPIC_ID, partitions=[partition])]
+            for name in {each.name for each in request.topics or ()} - {"orders"}:
+                error = (
+                    ErrorCode.TOPIC_AUTHORIZATION_FAILED if name == "hidden" else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                )
+                response.topics.append(metadata.MetadataResponseTopic(error, name))
         elif key is ApiKey.DESCRIBE_CLIENT_QUOTAS:
             response.entries = [quotas.EntryData([quotas.EntityData("user", None)], [quotas.ValueData(self.quota, 5)])]
         elif key is ApiKey.DESCRIBE_CONFIGS:

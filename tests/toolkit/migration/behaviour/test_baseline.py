@@ -55,7 +55,7 @@ async def test_a_damaged_or_newer_baseline_raises_with_its_znode_path(head, part
 
 async def test_an_interrupted_write_leaves_either_the_old_or_the_new_baseline_intact(monkeypatch):
     zookeeper = FakeZooKeeper()
-    port = zookeeper.connect(request_bytes_max=600)
+    port = zookeeper.connect(request_bytes_max=800)
     old, new = (Baseline(observation=observation(offsets=(n, n)), recorded_s=n) for n in (1, 2))
     await write_baseline(port, old)
     multi, seen = port.multi, []

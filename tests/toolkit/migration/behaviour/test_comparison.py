@@ -9,7 +9,9 @@ import pytest
 from pykraft.toolkit.migration.behaviour.baseline import Baseline
 from pykraft.toolkit.migration.behaviour.comparison import (
     EXPECTED_BROKER_CONFIGS,
+    altered_configs,
     differences,
+    differences_from_store,
     latest_offsets,
     set_before,
 )
@@ -18,11 +20,11 @@ from pykraft.toolkit.migration.behaviour.review import LISTED_MAX, difference_fi
 from pykraft.toolkit.migration.findings import Acceptances
 from pykraft.toolkit.migration.settings.setting_readers import STANDARD_AUTHORIZER
 
-from .observations import observation
+from .observations import observation, stored
 
 
 def ids(now: Observation, before: Observation | None = None) -> list[str]:
-    return [each.id for each in differences(before or observation(), now)]
+    return [each.id for each in (*differences(before or observation(), now), *differences_from_store(stored(), now))]
 
 
 @pytest.mark.parametrize(
@@ -34,8 +36,6 @@ def ids(now: Observation, before: Observation | None = None) -> list[str]:
         (("topic", "orders", "id", "BBB"), "topic:orders:id"),
         (("topic", "orders", "partitions", "3"), "topic:orders:partitions"),
         (("replicas", "orders", "1", "1,2"), "replicas:orders:1"),
-        (("topic-config", "orders", "retention.ms", None), "topic-config:orders:retention.ms"),
-        (("topic-config", "orders", "cleanup.policy", "compact"), "topic-config:orders:cleanup.policy"),
         (("topic-default", "min.insync.replicas", "", "1"), "topic-default:min.insync.replicas"),
         (("broker-config", "1", "authorizer.class.name", ""), "broker-config:authorizer.class.name:1"),
         (("broker-config", "2", "ssl.keystore.password", None), "broker-config:ssl.keystore.password:2"),
@@ -55,7 +55,7 @@ def ids(now: Observation, before: Observation | None = None) -> list[str]:
         ),
     ],
 )
-def test_a_value_that_differs_from_the_baseline_is_reported_once_with_the_expected_finding_id(change, id_):
+def test_a_value_that_differs_from_the_baseline_or_the_store_is_reported_once_with_the_expected_finding_id(change, id_):
     assert ids(observation(change)) == [f"changed:{id_}"]
 
 
@@ -75,6 +75,42 @@ def test_a_value_that_differs_from_the_baseline_is_reported_once_with_the_expect
 )
 def test_changes_expected_from_a_migration_or_normal_use_are_not_reported(change):
     assert ids(observation(change)) == []
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("topic", "orders", None, None),
+        ("topic", "orders", "partitions", "3"),
+        ("replicas", "orders", "1", "1,2"),
+        ("topic-config", "orders", "retention.ms", None),
+        ("acl", "TOPIC:LITERAL:orders", None, None),
+        ("quota", "user=ann", "producer_byte_rate", "200"),
+        ("scram", "ann", None, None),
+    ],
+)
+def test_a_change_that_the_store_has_too_is_not_reported(change):
+    now = observation(change)
+    assert [*differences(observation(), now), *differences_from_store(stored(change), now)] == []
+
+
+def test_a_dynamic_broker_config_that_a_client_has_set_explains_only_its_own_differences():
+    now = observation(
+        ("broker-config", "1", "min.insync.replicas", "1"),
+        ("broker-config", "1", "num.partitions", "1"),
+        ("topic-default", "min.insync.replicas", "", "1"),
+    )
+    before = observation(("broker-config", "1", "min.insync.replicas", "2"))
+    kept = {"num.partitions": {"default": "4"}}
+    altered = altered_configs(kept, kept | {"min.insync.replicas": {"default": "1"}})
+    assert [each.id for each in differences(before, now, altered)] == ["changed:broker-config:num.partitions:1"]
+    assert len(differences(before, now)) == 3
+
+
+def test_a_topic_that_the_login_may_not_describe_is_not_missing():
+    now = observation(("topic", "orders", None, None))
+    now.hidden_topics = ["orders"]
+    assert ids(now) == []
 
 
 def test_a_controller_config_that_already_differed_in_the_baseline_is_not_reported_as_new():
@@ -103,10 +139,11 @@ def test_a_partitions_end_offset_is_reported_only_if_it_has_decreased():
 
 
 def test_differences_beyond_the_listing_limit_are_summarized_in_one_finding():
-    found = differences(observation(), observation(*(("acl", f"T{n}\n", "x", "present") for n in range(25))))
+    found = differences_from_store(stored(), observation(*(("acl", f"T{n}\n", "x", "present") for n in range(25))))
     findings = difference_findings(found, Baseline(observation=observation(), recorded_s=0), can_stop=True)
     assert len(findings) == LISTED_MAX + 1
-    assert str(findings[0]).splitlines()[0] == r"BLOCKER changed: the ACL x on T0\n was absent and is now present"
+    first = r"BLOCKER changed: the ACL x on T0\n is absent in the metadata log, but present on the brokers"
+    assert str(findings[0]).splitlines()[0] == first
     assert (findings[-1].problem, findings[-1].id) == ("has 15 more differences", "changed:acl")
     assert unaccepted(found, Acceptances([findings[-1].id])) == []
     assert len(unaccepted(found, Acceptances([findings[0].id]))) == 24

@@ -8,8 +8,9 @@ from pykraft.client.quorum import NodeRequestError
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.toolkit.migration.behaviour import observer
-from pykraft.toolkit.migration.behaviour.comparison import differences
+from pykraft.toolkit.migration.behaviour.comparison import differences, differences_from_store
 from pykraft.toolkit.migration.behaviour.observer import Logins, Target, observe
+from pykraft.toolkit.migration.behaviour.stored import IN_LOG, Stored
 
 from .scripted_broker import ScriptedBroker
 
@@ -50,7 +51,8 @@ async def test_the_observer_skips_its_create_topics_probe_if_a_mutation_quota_is
 async def test_the_observer_lists_the_metadata_categories_that_it_is_not_authorized_to_read(broker, nursery):
     broker.is_denied, broker.fetch_error = True, ErrorCode.TOPIC_AUTHORIZATION_FAILED
     target = await broker.start(nursery)
-    found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "", "hidden": ""}))
+    found = await observe(Logins(), target._replace(stored_ids={"orders": "", "hidden": "", "deleted": ""}))
+    assert found.hidden_topics == ["hidden"]
     assert set(found.gaps) == {
         "acl",
         "quota",
@@ -73,7 +75,7 @@ async def test_a_sasl_listener_is_not_contacted_without_credentials(broker, nurs
 
 async def test_the_observer_detects_a_topic_id_that_differs_between_zookeeper_and_a_broker(broker, nursery):
     target = await broker.start(nursery)
-    found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "other"}))
+    found = await observe(Logins(), target._replace(stored_ids={"orders": "other"}))
     assert found.wrong_ids == {"orders": "the brokers, which know it as AAECAwQFBgcICQoLDA0ODw"}
     broker.fetch_error = ErrorCode.INCONSISTENT_TOPIC_ID
     assert (await observe(Logins(), target)).wrong_ids == {"orders": "the log orders-0 on broker 1"}
@@ -94,7 +96,8 @@ async def test_a_quota_or_a_right_that_only_the_second_kraft_broker_has_lost_is_
 
     async def changes():
         now = await observe(Logins(), target._replace(baseline=baseline, kraft_brokers=[1, 2]))
-        return {each.id: each.change for each in differences(baseline, now)}
+        stored = Stored(IN_LOG, baseline.facts, {})
+        return {each.id: each.change for each in (*differences(baseline, now), *differences_from_store(stored, now))}
 
     assert await changes() == {}
     second.quota = "consumer_byte_rate"
@@ -102,7 +105,7 @@ async def test_a_quota_or_a_right_that_only_the_second_kraft_broker_has_lost_is_
     broker.quota, second.is_denied = second.quota, True
     assert (await changes())["changed:response:DescribeAcls"].endswith("on broker 2")
     second.is_denied = False
-    assert (await changes())["changed:quota:default-user:producer_byte_rate"].endswith("absent")
+    assert (await changes())["changed:quota:default-user:producer_byte_rate"].endswith("absent on the brokers")
 
 
 async def test_brokers_that_agree_on_their_quotas_share_one_copy_of_them(broker, nursery):

@@ -5,6 +5,7 @@ Each run gets a new `BehaviourCheck`, as it would in a new process.
 
 from __future__ import annotations
 
+import itertools
 from types import SimpleNamespace
 
 import pytest
@@ -12,17 +13,19 @@ import trio
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.toolkit.migration.behaviour.baseline import ROOT
 from pykraft.toolkit.migration.behaviour.observation import Observation
 from pykraft.toolkit.migration.behaviour.observer import Logins
 from pykraft.toolkit.migration.findings import Acceptances
+from pykraft.toolkit.migration.orchestrator import behaviour_check
 from pykraft.toolkit.migration.orchestrator.behaviour_check import CONFIRM_S, BehaviourCheck, Nodes, Occasion
 from pykraft.toolkit.migration.orchestrator.decisions.steps import FORWARD, ROLLBACK
 from pykraft.toolkit.migration.orchestrator.runner import Outcome, Runner, approve_all, dry_run
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.ops import set_data
 from pykraft.zookeeper.port import ANY_VERSION
-from tests.toolkit.migration.behaviour.observations import observation
+from tests.toolkit.migration.behaviour.observations import observation, stored
 from tests.toolkit.migration.orchestrator.model_cluster import TO_KRAFT, Cluster
 
 DUAL_WRITE, KRAFT_BROKERS = FORWARD[:2], FORWARD[:3]
@@ -33,22 +36,27 @@ NO_DENIAL_ID = "changed:acl:TOPIC:LITERAL:orders:User:eve:DENY:READ"
 class ObservedCluster:
     """A model cluster with a fake ZooKeeper that stores its pre-migration behaviour.
 
-    `behave(steps)` returns the behaviour that is observed after that many migration steps.
+    `behave(steps)` returns the behaviour that is observed after that many migration steps, and `store()` what
+    ZooKeeper or the log holds.
     """
 
     def __init__(self) -> None:
         self.plan, self.model, self.zookeeper = SimpleNamespace(settle_s=0), Cluster(), FakeZooKeeper()
         self.port = self.zookeeper.connect()
         self.behave = lambda _steps: observation()
+        self.store = stored
         self.notices = []
 
     def begin(self, accept=()) -> None:
         async def observe(_target):
             return self.behave(len(self.model.done))
 
+        async def read_stored(*_):
+            return self.store()
+
         self.acceptances, self.output = Acceptances(accept), ""
         self.check = BehaviourCheck(Logins(), self.acceptances)
-        self.check.observe = observe
+        self.check.observe, self.check.read_stored = observe, read_stored
 
     async def run(self, phases, accept=()) -> Outcome:
         self.begin(accept)
@@ -58,7 +66,11 @@ class ObservedCluster:
         return result.outcome
 
     async def review(self, occasion):
-        return await self.check.review(self.port, self.model.facts(), Nodes(KafkaConfig.of({}), ["c:1"]), occasion)
+        async def image():
+            return MetadataImage()
+
+        nodes = Nodes(KafkaConfig.of({}), ["c:1"], SimpleNamespace(image=image))
+        return await self.check.review(self.port, self.model.facts(), nodes, occasion)
 
     def worded(self, step):
         return step
@@ -85,7 +97,11 @@ class ObservedCluster:
 
 
 @pytest.fixture
-def cluster() -> ObservedCluster:
+def cluster(monkeypatch) -> ObservedCluster:
+    async def nothing_is_lost(*_):  # `test_copy_check.py` has a real copy.
+        return []
+
+    monkeypatch.setattr(behaviour_check, "lost_in_copy", nothing_is_lost)
     return ObservedCluster()
 
 
@@ -97,9 +113,9 @@ async def test_changed_cluster_behaviour_stops_the_migration_but_not_a_rollback(
     assert f"id: {NO_DENIAL_ID}" in cluster.output
     assert NO_DENIAL_ID in cluster.notices[-1]
     assert await cluster.run(ROLLBACK) is Outcome.REACHED
-    assert "WARNING changed: the ACL User:eve:DENY:READ on TOPIC:LITERAL:orders was present" in cluster.output
+    assert "WARNING changed: the ACL User:eve:DENY:READ on TOPIC:LITERAL:orders is present" in cluster.output
     assert ROOT not in cluster.zookeeper.tree.nodes
-    cluster.model, cluster.behave = Cluster(), lambda _: observation(NO_DENIAL)
+    cluster.model, cluster.behave = Cluster(), lambda _: observation(("address", "1", "rack", "b"))
     assert await cluster.run(FORWARD) is Outcome.REACHED, "a new attempt has a new baseline"
 
 
@@ -187,15 +203,25 @@ async def test_a_damaged_baseline_does_not_block_a_rollback(autojump_clock, clus
     assert "format version 2" in cluster.output
 
 
-@pytest.mark.parametrize(("topic_id", "invites_old_value"), [("AAA", True), ("BBB", False)])
-async def test_the_advice_is_not_to_restore_the_config_of_a_deleted_topic(
-    autojump_clock, cluster, topic_id, invites_old_value
+async def test_values_that_clients_change_between_any_two_readings_stop_no_run(autojump_clock, cluster):
+    rates = itertools.count()
+
+    def rate():
+        return "quota", "user=ann", "producer_byte_rate", str(next(rates))
+
+    cluster.store, cluster.behave = lambda: stored(rate(), NO_DENIAL), lambda _: observation(rate(), NO_DENIAL)
+    assert await cluster.run(FORWARD) is Outcome.REACHED
+    assert "changed" not in cluster.output
+
+
+async def test_an_acl_that_the_brokers_lack_stops_the_run_before_any_restart_but_an_unserved_topic_does_not(
+    autojump_clock, cluster
 ):
-    assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
-    changes = ("topic", "orders", "id", topic_id), ("topic-config", "orders", "retention.ms", None)
-    cluster.behave = lambda _: observation(*changes)
-    assert await cluster.run(KRAFT_BROKERS, ["changed:topic:orders:id"]) is Outcome.DIFFERS
-    assert ("Fix it" in cluster.output, "`accept`" in cluster.output) == (invites_old_value, True)
+    unserved = "topic", "orders", None, None
+    cluster.behave = lambda _: observation(NO_DENIAL, unserved)
+    assert (await cluster.run(FORWARD), cluster.model.done) == (Outcome.DIFFERS, [])
+    cluster.behave = lambda _: observation(unserved)
+    assert await cluster.run(FORWARD) is Outcome.REACHED
 
 
 @pytest.mark.parametrize(("stale_responses", "ids"), [(1, []), (2, [NO_DENIAL_ID])])

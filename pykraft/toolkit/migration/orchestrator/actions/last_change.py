@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from pykraft.toolkit.migration.orchestrator.actions.leaderships import led_by_others
 from pykraft.toolkit.migration.orchestrator.coordination.znodes import LastChange, SharedState
-from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, has_stopped_voter, is_seen
-from pykraft.toolkit.migration.orchestrator.decisions.steps import Step
+from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, is_seen
+from pykraft.toolkit.migration.orchestrator.decisions.steps import CONTROLLERS_TO_MIGRATION, STOP_QUORUM, Step
 from pykraft.toolkit.migration.orchestrator.observation.partitions import Partition
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
 from pykraft.toolkit.migration.progress.hazards import UNCHECKED_ID
@@ -36,7 +36,10 @@ async def begun_change(
     assert node is not None
     if node.kind is Kind.CONTROLLER:
         change = LastChange(node.node_id, step.mode)
-        return replace(change, raised_versions=change.is_stop(node.kind) and last is not None and last.raised_versions)
+        if last is None or step.phase not in (STOP_QUORUM.name, CONTROLLERS_TO_MIGRATION.name):
+            return change
+        is_raised = change.is_stop(node.kind) and last.raised_versions
+        return replace(change, raised_versions=is_raised, may_restart=last.may_restart)
     czxid = await _czxid(port, node.node_id)
     if last is not None and last.node_id == node.node_id and last.not_led is not None:
         # An earlier try may have cost the broker its leaderships, and may still be restarting it.
@@ -78,19 +81,12 @@ async def _czxid(port: ZooKeeperPort, broker_id: int) -> int | None:
     return None if found is None else found.stat.czxid
 
 
-def is_log_unread(state: ClusterState, shared: SharedState) -> bool:
-    """Whether the quorum is unreadable while its log may hold changes that were never compared with ZooKeeper.
-
-    This is false if a rollback has stopped the controllers, because a rollback compares before it stops one.
-    """
+def is_log_unread(state: ClusterState) -> bool:
+    """Whether the quorum is unreadable while its log may hold changes that ZooKeeper lacks."""
     zookeeper = state.zookeeper
     if state.status is not None or zookeeper is None or zookeeper.controller is None or zookeeper.migration is None:
         return False
-    if not zookeeper.controller.is_kraft or not zookeeper.migration.initial_migration_complete:
-        return False
-    if shared.last is None:  # A stored state without `last` has only the time of a change.
-        return not (shared.changed_s and has_stopped_voter(state.nodes, None))
-    return not is_last_change_a_stop(state, shared)
+    return zookeeper.controller.is_kraft and zookeeper.migration.initial_migration_complete
 
 
 def is_last_change_a_stop(state: ClusterState, shared: SharedState) -> bool:

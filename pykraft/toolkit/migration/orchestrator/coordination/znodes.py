@@ -34,8 +34,9 @@ class LastChange(msgspec.Struct, frozen=True):
     For a broker, `czxid` identifies its znode in /brokers/ids before the restart. `not_led` lists the partitions of
     which it was the preferred replica but not the leader, and becomes None once it has regained its other leaderships.
     For a controller's stop, `raised_versions` means that the partition state znodes' versions have reached the
-    partition epochs. `epoch_before` is set if a broker restarts to discard its metadata log: its mode stays the same,
-    so only a higher broker epoch shows that restart.
+    partition epochs, and `may_restart` that a later run may start the controllers again to read their log.
+    `epoch_before` is set if a broker restarts to discard its metadata log: its mode stays the same, so only a higher
+    broker epoch shows that restart.
     """
 
     node_id: int
@@ -45,6 +46,7 @@ class LastChange(msgspec.Struct, frozen=True):
     is_seen: bool = False
     raised_versions: bool = False
     epoch_before: int | msgspec.UnsetType = msgspec.UNSET
+    may_restart: bool | msgspec.UnsetType = msgspec.UNSET
 
     def is_stop(self, kind: Kind) -> bool:
         """Return whether this change stops the node, as it does for a controller that returns to ZOOKEEPER mode."""
@@ -52,7 +54,9 @@ class LastChange(msgspec.Struct, frozen=True):
 
     def completed(self) -> LastChange:
         """Return a copy of this record that marks the change as complete."""
-        return LastChange(self.node_id, self.mode, is_seen=True, raised_versions=self.raised_versions)
+        return LastChange(
+            self.node_id, self.mode, is_seen=True, raised_versions=self.raised_versions, may_restart=self.may_restart
+        )
 
 
 class SharedState(msgspec.Struct, frozen=True):

@@ -93,6 +93,11 @@ class ListeningBrokers:
 
         return await self._query(broker_id, describe, lambda found: len(found) == len(topics))
 
+    async def scram_users(self, broker_id: int) -> Facts | None:
+        """Return a broker's SCRAM users, or None if it does not let the login describe them."""
+        code, users = await self._query(broker_id, observer.scram_users, lambda found: not found[0])
+        return None if code else users
+
     async def controller_ids(self, broker_id: int) -> set[int]:
         """Send Metadata requests to a broker, and return the distinct controller ids that it reports, at most two.
 

@@ -9,6 +9,7 @@ from typing import Final
 import trio
 
 from pykraft.client.quorum import NodeRequestError, connected
+from pykraft.client.zk_reader import state_from
 from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.core.controller.releases import Release
@@ -17,19 +18,22 @@ from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.core.migration.operations import ZkOperation, ZkOperationType
 from pykraft.core.migration.passwords import CIPHER_SETTING, password_encoder
 from pykraft.core.migration.preconditions import has_metadata
-from pykraft.core.migration.zk_contents import PlainPasswords
+from pykraft.core.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.core.migration.znode_secrets import znode_text
 from pykraft.security.client import ClientSecurity
 from pykraft.toolkit.migration.comparison.live_comparison import BusyZnodes
 from pykraft.toolkit.migration.comparison.zk_comparison import Compare, missing_operations, overwritten_values
 from pykraft.toolkit.migration.comparison.znode_differences import harms_only_a_rollback, unaccepted
 from pykraft.toolkit.migration.findings import Acceptances
+from pykraft.toolkit.migration.orchestrator.observation.partitions import Partition
 from pykraft.toolkit.migration.orchestrator.plans.cluster_files import ClusterFiles
 from pykraft.toolkit.migration.progress.status_facts import BROKER_TIMEOUT_S
 from pykraft.toolkit.migration.settings.controller_certificates import presented_certificate, stored_certificates
 from pykraft.toolkit.migration.settings.protocol_versions import other_version
 from pykraft.toolkit.migration.settings.setting_readers import IBP, SECRET
 from pykraft.transport import open_stream
+from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import Create, SetData, ZooKeeperPort
 
 MISSING_SETTLE_S: Final = 10.0
@@ -46,11 +50,13 @@ async def missing_writes(
     acceptances: Acceptances | None = None,
     *,
     forward: bool = False,
+    narrow: Callable[[list[ZkOperation], MetadataImage], Awaitable[list[ZkOperation]]] | None = None,
 ) -> tuple[list[ZkOperation], list[str]]:
     """Compare ZooKeeper with the metadata log. Return (differences, warnings about skipped comparisons).
 
     Differences that the operator has accepted are omitted. With `forward` (not a rollback), so are constantly changing
-    znodes, and the ACLs and quotas that dual write cannot mirror, which KRaft-mode brokers read from the log.
+    znodes, and the ACLs and quotas that dual write cannot mirror, which KRaft-mode brokers read from the log. `narrow`
+    gets the differences of each reading with the image, and returns those that count.
     """
     busy = BusyZnodes(port)
 
@@ -59,15 +65,29 @@ async def missing_writes(
         if forward:
             found = [each for each in found if not harms_only_a_rollback(each)]
             found = await busy.left_out_of(found, image.offset)
+        if narrow is not None:
+            found = await narrow(found, image)
         return found if acceptances is None else unaccepted(found, acceptances)
 
-    passwords = password_encoder(controller.known.get(SECRET, ""), controller.known) or PlainPasswords()
-    missing = await missing_operations(port, read, passwords, MISSING_SETTLE_S if settle_s is None else settle_s)
+    settle_s = MISSING_SETTLE_S if settle_s is None else settle_s
+    missing = await missing_operations(port, read, _passwords(controller), settle_s)
     others = [each for each in missing if each.type is not ZkOperationType.UPDATE_BROKER_CONFIG]
-    unknown = [key for key in (SECRET, CIPHER_SETTING) if key in controller.unknown]
-    if unknown and others != missing:
+    if (unknown := _unknown_encoder_settings(controller)) and others != missing:
         return others, [f"{unknown[0]} comes from a config provider: broker configs are not compared with ZooKeeper"]
     return missing, []
+
+
+def known_passwords(controller: KafkaConfig) -> PasswordEncoder | None:
+    """Return the encoder of the secrets in ZooKeeper, or None if one of its settings comes from a config provider."""
+    return None if _unknown_encoder_settings(controller) else _passwords(controller)
+
+
+def _passwords(controller: KafkaConfig) -> PasswordEncoder:
+    return password_encoder(controller.known.get(SECRET, ""), controller.known) or PlainPasswords()
+
+
+def _unknown_encoder_settings(controller: KafkaConfig) -> list[str]:
+    return [key for key in (SECRET, CIPHER_SETTING) if key in controller.unknown]
 
 
 async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> list[str]:
@@ -87,6 +107,7 @@ async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> li
         lines += (
             f"{each.path}: ZooKeeper has {_shortened(held.get(each.path))}, the log has {_shortened(wanted)}"
             for each in znodes
+            if held.get(each.path) != wanted  # The write may have arrived since the comparison.
         )
     return lines
 
@@ -95,6 +116,19 @@ def _shortened(value: str | None) -> str:
     if value is None:
         return "nothing"
     return value if len(value) <= VALUE_CHARACTERS_MAX else f"{value[:VALUE_CHARACTERS_MAX]}…"
+
+
+async def stored_offset(port: ZooKeeperPort) -> int:
+    """Return the offset in /migration, or -1. Raises ZnodeError, ZooKeeperError."""
+    stored = await get_data(port, paths.MIGRATION)
+    return -1 if stored is None else state_from(stored).kraft_metadata_offset
+
+
+async def has_later_epoch(port: ZooKeeperPort, partitions: Iterable[Partition]) -> bool:
+    """Return whether a state znode has a later epoch than /controller_epoch. Raises ZnodeError, ZooKeeperError."""
+    counted = await get_data(port, paths.CONTROLLER_EPOCH)
+    latest = max((each.controller_epoch for each in partitions), default=-1)
+    return counted is not None and latest > znodes.decode_controller_epoch(counted.data)
 
 
 def version_mismatch(image: MetadataImage | None, brokers: Iterable[KafkaConfig]) -> list[str]:

@@ -5,27 +5,23 @@ This finds Kafka's bug `replayed-log` after the first restart even if the record
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.polling import async_poll
 from pykraft.common.terminal import one_line
 from pykraft.common.wording import listed, some
-from pykraft.config.values import ConfigValueError
-from pykraft.core.controller.configs.topic_definitions import topic_configs
-from pykraft.core.controller.releases import Release
-from pykraft.core.controller.secrets import HIDDEN
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.toolkit.migration.behaviour.observation import Facts
+from pykraft.toolkit.migration.behaviour.stored import differing_keys
 from pykraft.toolkit.migration.codes import Code
 from pykraft.toolkit.migration.findings import Finding, Severity, finding_id
 from pykraft.toolkit.migration.progress.hazards import config_repair
 
 CHANGE_IN_FLIGHT_S: Final = 3.0
 """How long a broker's config must differ from the log before it counts, since the config may just have changed."""
-_QUERY_INTERVAL_S: Final = 0.5
+QUERY_INTERVAL_S: Final = 0.5
 
 type ReadImage = Callable[[], Awaitable[MetadataImage]]
 type ReadOverrides = Callable[[int, Sequence[str]], Awaitable[Facts]]
@@ -58,7 +54,7 @@ class ConfigCheck:
                 continue
             comparison = _Comparison(broker.id, read_image, read_overrides)
             wrong = await async_poll(
-                comparison.repeat, CHANGE_IN_FLIGHT_S, until=lambda left: not left, interval_s=_QUERY_INTERVAL_S
+                comparison.repeat, CHANGE_IN_FLIGHT_S, until=lambda left: not left, interval_s=QUERY_INTERVAL_S
             )
             found += [_wrong_config(broker.id, topic, keys) for topic, keys in wrong.items()]
             if comparison.gap:
@@ -87,23 +83,9 @@ class _Comparison:
             return self._wrong
         if hidden := [topic for topic in topics if topic not in overrides]:
             self.gap = f"DescribeConfigs is rejected for {some(hidden)}"
-        differing = {topic: _differing_keys(image, topic, configs) for topic, configs in overrides.items()}
+        differing = {topic: differing_keys(image, topic, configs) for topic, configs in overrides.items()}
         self._wrong = {topic: keys for topic, keys in differing.items() if keys}
         return self._wrong
-
-
-def _differing_keys(image: MetadataImage, topic: str, at_broker: Mapping[str, str]) -> list[str]:
-    """Return the keys whose values differ in meaning. A broker prints a value in its own way, or hides it."""
-    in_log, definitions = image.topic_configs(topic), topic_configs(Release.of_metadata_version(image.metadata_version))
-    differing = at_broker.keys() - in_log.keys()
-    for key in in_log.keys() & definitions.keys():
-        if key not in at_broker:
-            differing.add(key)
-        elif at_broker[key] not in (HIDDEN, in_log[key]):
-            with suppress(ConfigValueError):
-                if definitions[key].parse(at_broker[key]) != definitions[key].parse(in_log[key]):
-                    differing.add(key)
-    return sorted(differing)
 
 
 def _wrong_config(broker_id: int, topic: str, keys: Sequence[str]) -> Finding:

@@ -33,6 +33,8 @@ class Partition(NamedTuple):
     min_isr: int
     adding: Sequence[int] = ()
     removing: Sequence[int] = ()
+    controller_epoch: int = -1
+    """The controller epoch in the partition's state znode. The metadata log has none."""
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.number}"
@@ -165,7 +167,8 @@ async def partitions_in_zookeeper(port: ZooKeeperPort, brokers: Mapping[int, Kaf
                 moves = assignment.adding_replicas.get(number, ()), assignment.removing_replicas.get(number, ())
                 state = topic.partitions.get(number)
                 leader, isr = (NO_LEADER, []) if state is None else (state.leader, state.isr)
-                partitions.append(_partition(name, number, leader, replicas, isr, topic_min_isr, defaults, *moves))
+                partition = _partition(name, number, leader, replicas, isr, topic_min_isr, defaults, *moves)
+                partitions.append(partition._replace(controller_epoch=-1 if state is None else state.controller_epoch))
     return partitions
 
 
