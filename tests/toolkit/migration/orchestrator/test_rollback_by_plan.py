@@ -84,10 +84,11 @@ def adapt_commands(m, monkeypatch):
         ("quorum", "present"),
         ("one-migrating", "present"),
         ("one-kraft", "present"),
+        ("one-migrating", "saved"),
         ("dual-write", "saved"),
         ("all-kraft", "saved"),
         *(pytest.param(each, "present", marks=pytest.mark.nightly) for each in ("dual-write", "all-kraft")),
-        *(pytest.param(each, "saved", marks=pytest.mark.nightly) for each in ("quorum", "one-migrating", "one-kraft")),
+        *(pytest.param(each, "saved", marks=pytest.mark.nightly) for each in ("quorum", "one-kraft")),
     ],
 )
 def test_a_migration_by_hand_is_rolled_back_from_every_stage(m, monkeypatch, stage, given):

@@ -52,7 +52,11 @@ class GivenFiles:
             except ConfigError as error:
                 raise PlanError(f"{name}: {error}") from error
         self.brokers = match_brokers(present, facts, moved) if files or moved else {}
-        self.has_begun = bool(moved or self._backups or self._controllers)
+        has_present_files = bool(self._backups or self._controllers)
+        if moved is not None and not has_present_files:
+            # These may all be saved files: not every broker in migration mode can be asked, or tells its mode.
+            self._moved = self.brokers.keys()
+        self.has_begun = bool(self._moved) or has_present_files
 
     def _add_controller(self, name: str, config: KafkaConfig) -> None:
         if (node_id := config.node_id) is None or node_id not in self._voters:
@@ -86,12 +90,15 @@ class GivenFiles:
 
     @property
     def _without_present_file(self) -> list[int]:
-        """The brokers that have left ZooKeeper mode, and of which only the saved file was given."""
+        """The brokers that may have left ZooKeeper mode, and of which only the saved file was given."""
         return [id_ for id_, name in self.brokers.items() if id_ in self._moved and name not in self._backups]
 
     def notes(self) -> list[str]:
         """Return what the operator has to know about a plan for a migration that has begun."""
-        notes = ["The migration has begun, so no file was generated. Add `command_config` if the nodes need a login."]
+        notes = [
+            "The migration has begun, so no file was generated. Add `command_config` if the nodes need a login.",
+            "If /migration is only left from a finished rollback, delete that znode and write the plan again.",
+        ]
         lacking = {"broker": self._without_present_file, "controller": sorted({*self._voters} - {*self._controllers})}
         notes += (
             f"The plan's `fetch` will copy the present file of {kind} {some(ids)}. If it cannot, put that file at"
