@@ -7,7 +7,7 @@ core/src/main/java/kafka/server/logger/RuntimeLoggerManager.java.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import IntEnum
 from functools import partial
 from typing import Final, Protocol
@@ -26,7 +26,7 @@ from pykraft.core.controller.configs.group_definitions import check_group_config
 from pykraft.core.controller.configs.release_definitions import broker_definitions
 from pykraft.core.controller.configs.topic_definitions import topic_configs
 from pykraft.core.controller.errors import ApiError, check_record_limit, default_error, default_message
-from pykraft.core.controller.releases import Release
+from pykraft.core.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.core.controller.result import ControllerResult, OperationContext
 from pykraft.core.controller.time_slices import (
     ENTRY_RESPONSE_US,
@@ -387,11 +387,20 @@ def _check_broker(ctx: OperationContext, name: str) -> None:
     if node_id < 0:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Invalid negative broker ID.")
     is_registered = node_id in ctx.image.controllers and ctx.config.release.configures_registered_controllers
-    static_voters = (
-        {each.id for each in ctx.config.controller_quorum_voters} if ctx.kraft_version else ctx.controller_ids
-    )
-    if node_id not in ctx.image.brokers and node_id not in static_voters and not is_registered:
+    if node_id not in ctx.image.brokers and node_id not in _static_voters(ctx) and not is_registered:
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"No node with id {node_id} found.")
+
+
+def _static_voters(ctx: OperationContext) -> Collection[int]:
+    """Return the ids in controller.quorum.voters, which are the only controllers that have configs up to Kafka 4.2.
+
+    With the default release and no quorum settings, the dynamic quorum is pykraft's own choice. Its voters count as
+    static, so that such a controller can be given a new certificate while it runs.
+    """
+    config = ctx.config
+    if not ctx.kraft_version or (config.leaves_quorum_open and config.release == DEFAULT_RELEASE):
+        return ctx.controller_ids
+    return {each.id for each in config.controller_quorum_voters}
 
 
 def altered_loggers(

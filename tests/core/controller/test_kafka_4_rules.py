@@ -224,9 +224,9 @@ def test_a_controller_can_register_as_ready_for_a_migration_only_before_4_0(rele
 
 @pytest.mark.parametrize(
     ("release", "kraft_version", "error"),
-    [("4.2", 0, OK), ("4.2", 1, ErrorCode.BROKER_ID_NOT_REGISTERED), ("4.3", 1, OK)],
+    [("4.2", 0, OK), ("4.2", 1, ErrorCode.BROKER_ID_NOT_REGISTERED), ("4.3", 1, OK), ("3.9", 1, OK)],
 )
-def test_a_voter_of_a_dynamic_quorum_has_configs_only_from_4_3_on(release, kraft_version, error):
+def test_a_voter_of_a_dynamic_quorum_has_configs_from_4_3_on_and_by_default(release, kraft_version, error):
     cluster = cluster_of(release)
     cluster.run(lambda ctx: register_controller(ctx, ControllerRegistrationRequestData(3000)))
     ctx = replace(cluster.ctx(), controller_ids=frozenset({3000}), kraft_version=kraft_version)
