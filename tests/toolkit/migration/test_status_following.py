@@ -15,7 +15,7 @@ def test_brokers_that_reject_the_controller_block_the_status(migrated, status, m
     monkeypatch.setattr(following_check, "LagLimits", lambda: limits)
     for api in "LeaderAndIsr", "UpdateMetadata":
         m.controller.on(api, broker=2, error="CLUSTER_AUTHORIZATION_FAILED", times=None)
-    m.controller.create_topic("fresh")
+    m.controller.create_topic("fresh", assignments=[[1, 2]])
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
     stage = status(m)["dual-write"]
     assert stage["state"] == "blocked"
