@@ -45,11 +45,19 @@ TOPIC, SET, DELETE, ANY, LITERAL, READ, DENY = 2, 0, 1, 1, 3, 3, 2
 CONFIG, QUOTA = "retention.bytes", "producer_byte_rate"
 
 
+def bucket(name, buckets):
+    """Return where Java's HashMap puts a name."""
+    code = hash_code(name) % 2**32
+    return (code ^ code >> 16) % buckets
+
+
 @cache
 def first_user():
-    """Return a name that Kafka's hash tables list first. While that user exists, no deletion meets `replayed-log`."""
-    names = (f"first-{number}" for number in itertools.count())
-    return next(name for name in names if (code := hash_code(name) % 2**32) >> 16 == code % 2**16)
+    """Return a name that Kafka's hash tables list before all other users of the ledger.
+
+    While that user exists, no deletion meets Kafka's bug `replayed-log`, whose repair is the operator's.
+    """
+    return next(name for name in (f"first-{number}" for number in itertools.count()) if not bucket(name, 2**16))
 
 
 def topic(name, exists):
@@ -135,10 +143,8 @@ class Ledger:
         for address in self._rng.sample(self._brokers, len(self._brokers)):
             try:
                 code = code_of(await ask(address, request))
-            except NodeRequestError as error:
-                if isinstance(error.__cause__, OSError) and "connect" in str(error):
-                    continue
-                return False
+            except NodeRequestError:  # If the change was made, the next broker acknowledges it again or rejects it.
+                continue
             if code == ErrorCode.NONE:
                 self.entries[kind.__name__, name] = exists
                 self.acknowledged += 1
@@ -214,7 +220,7 @@ class Ledger:
         async def turn(pause):
             if len(created) > 2 and self._rng.random() < 0.4:  # Old entries too, which a lost deletion brings back.
                 await self.change(kind, created.pop(self._rng.randrange(len(created))), False)
-            elif await self.change(kind, name := f"{kind.__name__}-{next(self._numbers)}"):
+            elif bucket(name := f"{kind.__name__}-{next(self._numbers)}", 16) and await self.change(kind, name):
                 created.append(name)
             await pause()
 

@@ -51,20 +51,25 @@ def let_clients_work(ledger, changes):
     ),
 )
 def test_a_rollback_behind_a_slow_zookeeper_loses_no_acknowledged_change(start, controller, controllers, delay_s):
-    is_slow = threading.Event()
-    m, proxy = start(lambda frame: delay_s * is_slow.is_set(), controller=controller, controllers=controllers)
+    is_slow, delayed = threading.Event(), []
+
+    def delay_s_of(frame):
+        delayed.append(is_slow.is_set())
+        return delay_s * delayed[-1]
+
+    m, proxy = start(delay_s_of, controller=controller, controllers=controllers)
     m.advance("quorum")
     m.controllers.restart(zookeeper_connect=proxy)
     m.advance("dual-write")
     ledger, lines = Ledger(m), []
-    with ledger.changing(pause_s=0.5, with_producers=True):
+    with ledger.changing(pause_s=0.3, with_producers=True):
         let_clients_work(ledger, 10)
         is_slow.set()
-        let_clients_work(ledger, 20)
+        let_clients_work(ledger, 40)
         outcome = stages_of(m).run(ROLLBACK_GOAL, lines.append, DEADLINE_S).outcome
         let_clients_work(ledger, 10)
     sys.stdout.write("\n".join([f"{ledger.acknowledged} changes", *lines, ""]))
-    assert (outcome, ledger.lost(DEADLINE_S)) == (Outcome.REACHED, [])
+    assert (outcome, any(delayed), ledger.lost(DEADLINE_S)) == (Outcome.REACHED, True, [])
 
 
 @pytest.mark.nightly
