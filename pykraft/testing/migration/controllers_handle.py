@@ -17,7 +17,7 @@ from pykraft.testing.migration.real_nodes import START_TIMEOUT_S
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.toolkit.migration.orchestrator.plans.node_files import NodeFile
-from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import BEFORE_MIGRATION, Kind, Mode
 from pykraft.toolkit.migration.settings.setting_readers import ZOOKEEPER_CONNECT
 
 type ControllerMode = Literal["migration", "kraft"]
@@ -88,10 +88,14 @@ class MigratingControllers(Explained):
         _check_mode(mode)
         address = overrides.pop("zookeeper_connect", None) if isinstance(self._nodes.zookeeper, str) else None
         settings = kafka_settings(overrides, is_checked=isinstance(self._group, ThreadControllers))
-        settings |= {} if address is None else {ZOOKEEPER_CONNECT: str(address)}
+        connect = {} if address is None else {ZOOKEEPER_CONNECT: str(address)}
         self.stop()
         for node_id, directory in zip(self.node_ids, self.log_dirs, strict=True):
-            edit_config(self._nodes.path(node_id), settings)
+            path = self._nodes.path(node_id)
+            edit_config(path, {**settings, **connect})
+            # A restart replaces an address that the backup lacks, since the migration must have filled it in.
+            if connect and (backup := path.with_name(path.name + BEFORE_MIGRATION)).exists():
+                edit_config(backup, connect)
             wanted = self._mode(node_id) if mode is None else _MODES[mode]
             self._stages.restart(node_id, wanted, is_new=read_meta_properties(directory) is None)
         voters = list(self._group)
