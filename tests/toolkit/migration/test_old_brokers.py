@@ -7,7 +7,7 @@ import pytest
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.core.image.model import ScramKey, ZkMigrationState
+from pykraft.core.image.model import ZkMigrationState
 from pykraft.protocol.api import release_apis
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
@@ -15,7 +15,6 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 from pykraft.toolkit.migration.findings import Acceptances, blockers
 from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 from pykraft.toolkit.migration.progress import broker_releases
-from pykraft.toolkit.migration.progress.hazards import kept_deletions
 from pykraft.toolkit.migration.progress.status import StatusFacts
 from pykraft.toolkit.migration.progress.status_facts import with_hazards
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
@@ -107,8 +106,3 @@ async def test_an_accepted_id_does_not_cover_another_user(cluster):
 async def test_users_that_cannot_be_listed_block_with_an_id_of_their_own(cluster):
     cluster.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users"))
     assert await cluster.blocking_ids() == ["not-compared:replayed-log:users:unreadable"]
-
-
-def test_the_repair_says_to_accept_the_difference_that_it_can_cause_in_the_baseline():
-    (finding,) = kept_deletions([ScramKey(1, "bob")])
-    assert "accept that difference" in finding.remedy

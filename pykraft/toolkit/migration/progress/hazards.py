@@ -108,8 +108,7 @@ def kept_deletions(credentials: Collection[ScramKey] | None) -> Iterator[Finding
                 Severity.BLOCKER,
                 f"the {mechanism} credential of {one_line(some(users, USERS_NAMED_MAX))}",
                 f"may have been deleted {_KEEPS_ITS_LOG}",
-                f"{_password_repair('each named user', mechanism)}. If `run` then finds that this credential differs"
-                f" from the baseline, accept that difference. {_IF_HARMLESS}",
+                f"{_password_repair('each named user', mechanism)}. {_IF_HARMLESS}",
                 finding_id(f"{UNCHECKED_ID}:users:{mechanism}", *users),
             )
 
