@@ -41,7 +41,8 @@ from pykraft.toolkit.migration.orchestrator.coordination.znodes import (
     report_path,
 )
 from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, NodeState
-from pykraft.toolkit.migration.orchestrator.decisions.steps import GOALS, Step
+from pykraft.toolkit.migration.orchestrator.decisions.steps import GOALS, Action, Step, next_step
+from pykraft.toolkit.migration.orchestrator.decisions.waits import Wait
 from pykraft.toolkit.migration.orchestrator.executor import Executor
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, NodeProperties, SettingsError
 from pykraft.toolkit.migration.orchestrator.progress import Reporter
@@ -151,13 +152,20 @@ class AgentsCluster(PlannedCluster):
     own: ManagedNode | None = None
     step_failure = ""
     """The error of the last step that this process has tried as the orchestrator, or an empty string."""
+    proof_failure = ""
+    """Why this process, as the orchestrator, lacks a proof that the brokers follow. No other process can see that."""
     _last_reports: Mapping[int, AgentReport] = frozendict()
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
         """Read the cluster's state, and forget this process's failed step if another process is the orchestrator."""
         state = await super().poll(forward=forward, acquire_lock=acquire_lock)
         if state.lock_owner is not None:
-            self.step_failure = ""
+            self.step_failure = self.proof_failure = ""
+        elif self.own is not None and (phases := GOALS.get(self.lock.state.goal)) is not None:
+            step = next_step(state, phases)
+            failed = tuple(each for each in step.reasons if each.kind in (Wait.UNPROVEN, Wait.NOT_FOLLOWING))
+            if failed or not step.doubted:  # A failure stands while the proof is repeated.
+                self.proof_failure = "\n".join(Step(Action.WAIT, step.phase, reasons=failed).all_reasons)
         return state
 
     async def _poll_nodes(self) -> dict[int, bool]:
@@ -266,7 +274,8 @@ async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter
     executor = AgentsExecutor(cluster)
     async with cluster.opened(), background_tasks() as nursery:
         port = await cluster.connected()
-        nursery.start_soon(Agent(own, cluster.plan.zookeeper, reporter, lambda: cluster.step_failure).serve, port)
+        agent = Agent(own, cluster.plan.zookeeper, reporter, lambda: cluster.step_failure or cluster.proof_failure)
+        nursery.start_soon(agent.serve, port)
         while True:
             try:
                 await tighten(port, cluster.nodes)
@@ -308,7 +317,7 @@ async def _follow_goal(
         except (ChangeError, SettingsError) as error:
             reporter(f"{error}; retrying in {RETRY_S:g} s")
             await trio.sleep(RETRY_S)
-    cluster.step_failure = lost
+    cluster.step_failure, cluster.proof_failure = lost, ""
     if result is not None or lost:  # A refused rollback ends the goal too.
         await update_state(port, reached=state.goal)
 

@@ -11,7 +11,7 @@ from pykraft.cli.main import parse
 from pykraft.cli.migration import run as command
 from pykraft.common.polling import async_poll
 from pykraft.testing.migration.stages import Stages
-from pykraft.toolkit.migration.orchestrator import agents
+from pykraft.toolkit.migration.orchestrator import agents, following_check
 from pykraft.toolkit.migration.orchestrator.actions.managed_node import ChangeError, CommandError, ManagedNode
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.toolkit.migration.dual_write import DEADLINE_S
@@ -108,6 +108,28 @@ def test_a_command_shows_the_error_of_a_step_that_the_leading_agent_keeps_trying
 
     with_agents(m._stages.nodes, use, "back")
     assert "resolve each ERROR above" in lines[-1]
+
+
+@pytest.mark.parametrize(
+    ("api", "error", "words"),
+    [
+        ("CreateTopics", "POLICY_VIOLATION", ("POLICY_VIOLATION", "not-compared:following")),
+        ("UpdateMetadata", "CLUSTER_AUTHORIZATION_FAILED", ("has not learned of a new topic", "not-following:3000")),
+    ],
+)
+def test_a_command_shows_why_the_proof_of_the_leading_agent_fails(migrated, monkeypatch, api, error, words):
+    poll_quickly(monkeypatch)
+    limits = following_check.LagLimits(in_flight_s=0, cut_off_s=0.5)
+    monkeypatch.setattr(following_check, "LagLimits", lambda: limits)
+    m, lines = migrated("dual-write"), []
+    m.controller.on(api, error=error, times=None)
+    m.controller.restart()
+
+    async def use(set_goal):
+        while not any("ERROR" in line and all(word in line for word in words) for line in lines):
+            assert (await set_goal(timeout_s=3, reporter=lines.append)).outcome == "timed-out"
+
+    with_agents(m._stages.nodes, use)
 
 
 @pytest.fixture
