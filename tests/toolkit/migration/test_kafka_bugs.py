@@ -9,6 +9,8 @@ from pykraft import testing
 from pykraft.core.controller.kafka_bugs import Bug
 from pykraft.core.image.metadata_version import MetadataVersion
 from pykraft.core.image.model import ZkMigrationState
+from pykraft.core.migration.claim_record import Claimant, ClaimRecord
+from pykraft.core.migration.refused_logs import EpochStart
 from pykraft.core.migration.states import EMPTY
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
@@ -92,6 +94,21 @@ def test_a_long_copy_or_sync_of_an_older_release_is_no_stuck_claim(release, step
         image=image, leader_id=1, leader_epoch=3, voters={}, zookeeper=zookeeper, metadata_level_max=release
     )
     assert is_claim_unfinished(facts) is is_unfinished
+
+
+@pytest.mark.parametrize("is_imitation", [True, False])
+def test_the_sync_of_an_older_release_that_takes_over_from_pykraft_is_no_stuck_claim(is_imitation):
+    zookeeper = ZooKeeperFacts(
+        controller=Controller(broker_id=1, kraft_controller_epoch=3),
+        migration=EMPTY.with_leader(1, 2),
+        claim=None if is_imitation else ClaimRecord(Claimant(1, EpochStart(2, 10, 0)), 0, 5),
+        is_written_by_pykraft=True,
+    )
+    image, release = image_of(ZkMigrationState.MIGRATION), MetadataVersion.IBP_3_7_IV4
+    facts = StatusFacts(
+        image=image, leader_id=1, leader_epoch=3, voters={}, zookeeper=zookeeper, metadata_level_max=release
+    )
+    assert is_claim_unfinished(facts) is is_imitation
 
 
 @pytest.mark.integration

@@ -241,7 +241,7 @@ def has_claimed_zookeeper(facts: StatusFacts) -> bool:
 def is_claim_unfinished(facts: StatusFacts) -> bool:
     """Whether the active controller holds /controller, and has not taken the step that directly follows its claim.
 
-    From 3.9 on, and under pykraft, that step writes the controller's epoch to /migration. Older releases write the
+    From 3.9 on, and under `like_kafka`, that step writes the controller's epoch to /migration. Older releases write the
     znode only after the copy or the sync, which can take long. But from 3.6 on they open the copy's transaction at
     once. Source: KRaftMigrationDriver.java, BecomeZkControllerEvent.
     """
@@ -250,7 +250,8 @@ def is_claim_unfinished(facts: StatusFacts) -> bool:
         return False
     if zookeeper.migration.kraft_controller_epoch >= facts.leader_epoch:
         return False
-    writes_at_once = facts.metadata_level_max >= MetadataVersion.IBP_3_9_IV0 or zookeeper.is_written_by_pykraft
+    is_imitation = zookeeper.is_written_by_pykraft and facts.has_kafkas_problems
+    writes_at_once = facts.metadata_level_max >= MetadataVersion.IBP_3_9_IV0 or is_imitation
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
         shows_copy = image.metadata_version.is_metadata_transaction_supported
         return (writes_at_once or shows_copy) and not image.in_transaction
