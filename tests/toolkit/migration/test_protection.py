@@ -139,6 +139,21 @@ def test_the_status_is_blocked_if_only_the_brokers_have_an_authorizer(migrated, 
 
 
 @pytest.mark.integration
+def test_the_status_warns_if_it_cannot_ask_the_brokers_for_their_authorizer(migrated, status):
+    m = migrated("dual-write")
+    assert status(m)["findings"] == []
+    for broker in m.brokers:
+        path = f"/brokers/ids/{broker.broker_id}"
+        secured = {"listener_security_protocol_map": {"PLAINTEXT": "SASL_SSL"}}
+        m.zookeeper.set(path, json.dumps(json.loads(m.zookeeper.get(path)) | secured))
+    found = status(m)
+    assert found["verdict"] == "on track"
+    assert [(each["severity"], each["code"], each["subject"]) for each in found["findings"]] == [
+        ("warning", "not-compared", "authorizer")
+    ]
+
+
+@pytest.mark.integration
 def test_after_the_copy_a_controller_does_not_wait(tmp_path, request):
     zookeeper = small_zookeeper([0], {"orders": 1})
     for cause in CAUSES.values():
