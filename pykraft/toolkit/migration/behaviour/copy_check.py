@@ -2,7 +2,8 @@
 
 The sync after the copy makes ZooKeeper equal to the log, so afterwards the stores and the brokers agree on such a loss.
 It shows only against what the brokers had before the copy. Clients go on changing the cluster until the claim, but each
-of their changes leaves a trace in ZooKeeper: a change notification, or a mark in /admin/delete_topics.
+of their changes leaves a trace in ZooKeeper: a change notification, or a mark in /admin/delete_topics. Brokers purge a
+notification after 15 minutes (ZkNodeChangeNotificationListener.scala).
 """
 
 from __future__ import annotations
@@ -24,7 +25,12 @@ from pykraft.zookeeper import acl_znodes, paths, znodes
 from pykraft.zookeeper.ops import get_data, get_data_many
 from pykraft.zookeeper.port import DataResult, ZooKeeperPort
 
-_NOTIFICATIONS: Final = paths.CONFIG_CHANGES, paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED
+_NOTIFICATIONS: Final = {
+    paths.CONFIG_CHANGES: (Aspect.TOPIC_CONFIG, Aspect.BROKER_CONFIG, Aspect.QUOTA, Aspect.SCRAM),
+    paths.ACL_CHANGES_LITERAL: (Aspect.ACL,),
+    paths.ACL_CHANGES_EXTENDED: (Aspect.ACL,),
+}
+"""The parents of the change notifications, with the aspects that they announce."""
 _COPIED: Final = Aspect.TOPIC, Aspect.TOPIC_CONFIG, Aspect.ACL, Aspect.QUOTA, Aspect.SCRAM
 
 type _Subject = tuple[str, str]
@@ -34,11 +40,11 @@ type _Subject = tuple[str, str]
 class BeforeCopy(msgspec.Struct, frozen=True):
     """The metadata that the brokers showed at the last comparison before the copy, by Aspect.
 
-    `notified` has the name of the newest change notification at that time, by its parent. `deletions` is the version
+    `notified` has the number of the next change notification at that time, by its parent. `deletions` is the version
     of the children of /admin/delete_topics.
     """
 
-    notified: dict[str, str]
+    notified: dict[str, int]
     deletions: int
     facts: dict[str, Facts] = {}
 
@@ -50,28 +56,31 @@ class BeforeCopy(msgspec.Struct, frozen=True):
 
 async def traces_so_far(port: ZooKeeperPort) -> BeforeCopy:
     """Read where the traces of later changes will begin. Raises ZooKeeperError."""
-    notified = {parent: max(await children(port, parent), default="") for parent in _NOTIFICATIONS}
+    notified = {parent: await _next_number(port, parent) for parent in _NOTIFICATIONS}
     return BeforeCopy(notified, await _deletions(port))
 
 
 async def lost_in_copy(
     port: ZooKeeperPort, before: BeforeCopy, image: MetadataImage, read_copy: Callable[[], Awaitable[MetadataImage]]
-) -> list[Difference]:
+) -> tuple[list[Difference], list[Difference]]:
     """Return what both the copy and the present `image` lack, although no client has changed it before the claim.
 
-    Raises NodeRequestError, ZooKeeperError.
+    The second list has the differences for which that is unknown, because notifications were purged. Raises
+    NodeRequestError, ZooKeeperError.
     """
     if not (found := [*_losses(before.facts, image)]):
-        return []
+        return [], []
     in_copy = {*_losses(before.facts, await read_copy())}
-    changed, has_deleted = await _changed_by_clients(port, before), await _deletions(port) != before.deletions
+    changed, purged = await _changed_by_clients(port, before)
+    has_deleted = await _deletions(port) != before.deletions
 
     def is_explained(loss: Difference) -> bool:
         if loss.aspect == Aspect.TOPIC:
             return has_deleted and loss.key == "id"
         return (loss.aspect, loss.key if loss.aspect == Aspect.BROKER_CONFIG else loss.subject) in changed
 
-    return [each for each in found if each in in_copy and not is_explained(each)]
+    unexplained = [each for each in found if each in in_copy and not is_explained(each)]
+    return [e for e in unexplained if e.aspect not in purged], [e for e in unexplained if e.aspect in purged]
 
 
 def _losses(before: Mapping[str, Facts], image: MetadataImage) -> Iterator[Difference]:
@@ -98,17 +107,31 @@ async def _deletions(port: ZooKeeperPort) -> int:
     return 0 if marks is None else marks.stat.child_version
 
 
-async def _changed_by_clients(port: ZooKeeperPort, before: BeforeCopy) -> set[_Subject]:
-    """Return what the notifications between `before` and the claim announce. Later ones are the KRaft controller's."""
+async def _next_number(port: ZooKeeperPort, parent: str) -> int:
+    """Return the number of a znode's next sequential child, which is that of the children it has ever had."""
+    found = await get_data(port, parent)
+    return 0 if found is None else (found.stat.child_version + found.stat.num_children) // 2
+
+
+async def _changed_by_clients(port: ZooKeeperPort, before: BeforeCopy) -> tuple[set[_Subject], set[str]]:
+    """Return what the notifications between `before` and the claim announce, and the aspects that lack some of them.
+
+    Later notifications are the KRaft controller's.
+    """
     claim = await get_data(port, paths.CONTROLLER)
     changed: set[_Subject] = set()
-    for parent, newest in before.notified.items():
-        wanted = [f"{parent}/{name}" for name in await children(port, parent) if name > newest]
+    purged: set[str] = set()
+    for parent, first in before.notified.items():
+        has_new = await _next_number(port, parent) > first
+        names = [name for name in await children(port, parent) if name[-10:].isdecimal() and int(name[-10:]) >= first]
+        wanted = [f"{parent}/{name}" for name in names]
+        if has_new and not (names and int(names[0][-10:]) == first):  # The oldest ones are purged first.
+            purged.update(_NOTIFICATIONS[parent])
         for path, found in zip(wanted, await get_data_many(port, wanted), strict=True):
             if isinstance(found, DataResult) and claim is not None and found.stat.czxid < claim.stat.mzxid:
                 with suppress(znodes.ZnodeError, KeyError, IndexError, ValueError):  # Brokers ignore it too.
                     changed.update(_announced(parent, path, found.data))
-    return changed
+    return changed, purged
 
 
 def _announced(parent: str, path: str, data: bytes | None) -> list[_Subject]:

@@ -8,6 +8,7 @@ from typing import Final
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line
+from pykraft.common.wording import some
 from pykraft.toolkit.migration.behaviour.baseline import Baseline
 from pykraft.toolkit.migration.behaviour.comparison import Difference
 from pykraft.toolkit.migration.behaviour.observation import Aspect, Observation
@@ -61,6 +62,16 @@ def difference_findings(
                 Finding(Code.CHANGED, severity, aspect, problem, remedy if can_stop else "", f"{Code.CHANGED}:{aspect}")
             )
     return findings
+
+
+def unexplained_findings(differences: Sequence[Difference]) -> list[Finding]:
+    """Return a warning for the differences in the copy that may be changes of clients, if there are any."""
+    problem = (
+        f"differs from the time before it in {one_line(some([each.name for each in differences]))}, and the brokers"
+        " have purged the notifications that show the changes of clients"
+    )
+    remedy = "check that clients have made these changes"
+    return [warning(Code.NOT_COMPARED, "copy", problem, remedy)] if differences else []
 
 
 def wrong_id_findings(observation: Observation) -> list[Finding]:

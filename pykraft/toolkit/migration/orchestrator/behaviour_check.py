@@ -161,11 +161,13 @@ class BehaviourCheck:
         else:
             assert baseline is not None
             stored, now, changed = await self._compare(port, state, nodes, target, baseline)
+            findings = []
             if port is not None and baseline.before_copy is not None and state.is_dual_write:
-                lost = await lost_in_copy(
+                lost, unexplained = await lost_in_copy(
                     port, baseline.before_copy, await nodes.log.image(), partial(_copy, nodes.log)
                 )
                 lost = review.unaccepted(lost, self._acceptances)
+                findings = review.unexplained_findings(review.unaccepted(unexplained, self._acceptances))
             offsets = latest_offsets(baseline.observation, now)
             baseline = msgspec.structs.replace(
                 baseline,
@@ -173,7 +175,6 @@ class BehaviourCheck:
                 fallen=[each for each in changed if each.aspect == Aspect.END_OFFSET],
                 before_copy=None if state.is_dual_write and not lost else baseline.before_copy,
             )
-            findings = []
         if traces is not None:
             baseline = msgspec.structs.replace(baseline, before_copy=traces.having(now, stored))
         changed = [*{each.id: each for each in (*changed, *lost)}.values()]

@@ -11,6 +11,7 @@ from pykraft.testing import kafka_migration
 from pykraft.testing.migration.handle import stages_of
 from pykraft.toolkit.migration.behaviour import observer
 from pykraft.toolkit.migration.orchestrator.runner import Outcome
+from pykraft.zookeeper import paths
 from tests.support.waiting import until
 from tests.testing.migration import ledger
 
@@ -117,3 +118,18 @@ def test_the_changes_of_clients_just_before_and_after_the_copy_stop_no_run(m):
         deleted = thread.submit(delete_after_the_copy)
         assert run(m, "finalized") == (Outcome.REACHED, set())
         deleted.result()
+
+
+def test_a_clients_change_whose_notification_the_brokers_have_purged_is_only_a_warning(m):
+    """Brokers purge a notification after 15 minutes, and the last broker can take longer to catch up."""
+    change(m, [ledger.acl], "before")
+    lines = []
+
+    def change_and_purge():
+        change(m, [ledger.acl], "before", False)
+        for name in m.zookeeper.get_children(paths.ACL_CHANGES_LITERAL):
+            m.zookeeper.delete(f"{paths.ACL_CHANGES_LITERAL}/{name}")
+
+    before_the_copy(m, change_and_purge)
+    assert stages_of(m).run("dual-write", lines.append, 60).outcome is Outcome.REACHED
+    assert [each for each in lines if "purged" in each and "TOPIC:LITERAL:before" in each]

@@ -99,7 +99,7 @@ class ObservedCluster:
 @pytest.fixture
 def cluster(monkeypatch) -> ObservedCluster:
     async def nothing_is_lost(*_):  # `test_copy_check.py` has a real copy.
-        return []
+        return [], []
 
     monkeypatch.setattr(behaviour_check, "lost_in_copy", nothing_is_lost)
     return ObservedCluster()
