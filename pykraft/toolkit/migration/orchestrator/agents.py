@@ -24,7 +24,7 @@ from pykraft.config.providers import PROVIDERS
 from pykraft.errors import PykraftError
 from pykraft.toolkit.migration.orchestrator.actions.managed_node import ChangeError, CommandError, ManagedNode
 from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import LostChangesError
-from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
+from pykraft.toolkit.migration.orchestrator.cluster import INTERRUPTED_HANDBACK, PlannedCluster
 from pykraft.toolkit.migration.orchestrator.coordination import znodes
 from pykraft.toolkit.migration.orchestrator.coordination.lock import (
     DeniedError,
@@ -166,6 +166,9 @@ class AgentsCluster(PlannedCluster):
             failed = tuple(each for each in step.reasons if each.kind in (Wait.UNPROVEN, Wait.NOT_FOLLOWING))
             if failed or not step.doubted:  # A failure stands while the proof is repeated.
                 self.proof_failure = "\n".join(Step(Action.WAIT, step.phase, reasons=failed).all_reasons)
+        if state.may_restart_quorum and not acquire_lock:  # Only the leading agent knows whether it has read the log.
+            warnings = [each for each in state.warnings if each != INTERRUPTED_HANDBACK]
+            return replace(state, warnings=warnings, is_log_unread=False, may_restart_quorum=False)
         return state
 
     async def _poll_nodes(self) -> dict[int, bool]:
@@ -195,11 +198,11 @@ class AgentsCluster(PlannedCluster):
     def controller(self) -> KafkaConfig:
         """A controller's config, with password.encoder.secret taken from the local node.
 
-        The agents' reports omit secrets, and all nodes share this one.
+        The agents' reports omit secrets, and all nodes share this one. It stays hidden if the local node lacks it.
         """
         own = Properties() if self.own is None else Properties(self.own.settings().text)
         needed = {key: own[key] for key in own if key == SECRET or key.startswith(PROVIDERS)}
-        return super().controller | KafkaConfig.of({SECRET: "", **needed})
+        return super().controller | KafkaConfig.of(needed)
 
     @property
     def _copying_controller(self) -> None:

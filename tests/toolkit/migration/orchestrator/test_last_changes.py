@@ -13,9 +13,13 @@ from pykraft.errors import root_causes
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.testing import ControllerError, kafka_migration
 from pykraft.testing.migration.handle import stages_of
+from pykraft.toolkit.migration.orchestrator import agents, migrate
+from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import LostChangesError, ZooKeeperHandback
+from pykraft.toolkit.migration.orchestrator.cluster import INTERRUPTED_HANDBACK
 from pykraft.toolkit.migration.orchestrator.decisions.steps import ROLLBACK_GOAL
 from pykraft.toolkit.migration.orchestrator.runner import Outcome
 from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.acls import PERM_READ, ZkAcl
 from pykraft.zookeeper.fake.server import FakeZooKeeperPort
 from pykraft.zookeeper.port import Check, SetData, failed_index
 from tests.support.profile import seeds
@@ -323,3 +327,70 @@ def test_a_rollback_that_was_begun_by_hand_ends_with_working_elections(also_dele
         m.broker(1).stop()
         state_path = paths.topic_partition_state("orders", 0)
         m.zookeeper.wait(lambda zk: json.loads(zk.get(state_path))["leader"] == 2, DEADLINE_S)
+
+
+def test_an_id_that_accepts_an_unwritable_acl_together_with_another_difference_fails_no_rollback(dual_write):
+    m = dual_write(like_kafka=False)
+    change(m, ledger.acl, "team/billing")
+    m.zookeeper.set(ORDERS_CONFIG, BY_A_TOOL)
+    assert roll_back(m, ["zookeeper-lacks:Topic:team/billing,topics/orders"])[0] is Outcome.REACHED
+
+
+def test_an_agent_that_lacks_the_encoders_secret_writes_no_password_and_names_it(dual_write, monkeypatch):
+    """The stop of a controller removes the secret that the migration has added to its file."""
+    m, lines, key = dual_write(controllers=3, password_encoder_secret="shared"), [], "listener.name.x.ssl.key.password"
+    poll_quickly(monkeypatch)
+    first_stopped, follow_goal = min({*m.controllers.node_ids} - {leader(m).node_id}), agents._follow_goal
+
+    async def lead_only_there(cluster, *arguments):
+        if cluster.own.node_id == first_stopped:
+            await follow_goal(cluster, *arguments)
+
+    async def use(ask):
+        assert (await ask(reporter=lines.append, timeout_s=30)).outcome is Outcome.REFUSED
+
+    monkeypatch.setattr(agents, "_follow_goal", lead_only_there)
+    m.controller.alter_configs({key: "former"}, broker=2)
+    at_the_last_stop(m, lambda: [m.controller.alter_configs({key: "hunter2"}, broker=each) for each in (1, 2)])
+    with_agents(stages_of(m).nodes, use, ROLLBACK_GOAL)
+    assert "brokers/1 and brokers/2" in lines[-1]
+    assert [path for path, node in m.zookeeper.tree.nodes.items() if b"hunter2" in (node.data or b"")] == []
+
+
+def test_the_command_that_watches_agents_does_not_take_their_handback_for_an_interrupted_one(dual_write, monkeypatch):
+    m, lines, has_looked = dual_write(), [], trio.Event()
+    poll_quickly(monkeypatch)
+    look, release = migrate._look, ZooKeeperHandback.release
+
+    async def note_a_look(cluster, *arguments):
+        step = await look(cluster, *arguments)
+        if cluster.state is not None and cluster.state.has_no_controller:
+            has_looked.set()
+        return step
+
+    async def release_after_it(*arguments, **options):
+        await has_looked.wait()
+        return await release(*arguments, **options)
+
+    async def use(ask):
+        assert (await ask(reporter=lines.append)).outcome is Outcome.REACHED
+
+    monkeypatch.setattr(migrate, "_look", note_a_look)
+    monkeypatch.setattr(ZooKeeperHandback, "release", release_after_it)
+    with_agents(stages_of(m).nodes, use, ROLLBACK_GOAL)
+    assert [each for each in lines if INTERRUPTED_HANDBACK in each] == []
+
+
+def test_a_partition_state_that_cannot_be_written_does_not_leave_the_cluster_without_a_controller(dual_write):
+    m, state = dual_write(), paths.topic_partition_state("old", 0)
+
+    def close_and_change():
+        m.zookeeper.tree.nodes[state].acls = (ZkAcl("world", "anyone", PERM_READ),)
+        replicas = m.controller.read(lambda image: image.topics_by_name["old"].partitions[0].replicas)
+        m.controller.reassign("old", 0, replicas[::-1])
+
+    at_the_last_stop(m, close_and_change)
+    with pytest.raises(LostChangesError, match=state):
+        roll_back(m, timeout_s=10)
+    m.zookeeper.wait(lambda zk: "controller" in zk.get_children("/"), DEADLINE_S)
+    assert not has_kraft_controller(m)

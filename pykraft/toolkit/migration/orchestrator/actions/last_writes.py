@@ -16,7 +16,6 @@ from pykraft.client.zk_reader import children, read_again, state_from
 from pykraft.common import real_time
 from pykraft.common.java.znode_paths import is_znode_name
 from pykraft.core.image.metadata_image import MetadataImage
-from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.core.migration.operations import UnrepairableError, ZkOperation
 from pykraft.core.migration.operations import ZkOperationType as Type
 from pykraft.core.migration.rejected_entities import RejectedEntities
@@ -83,7 +82,8 @@ async def write_entities(
     planner = ZkPlanner(fence.kraft_controller_epoch, passwords or UnknownSecrets(), with_versions=False, tidies=False)
     reader = NoAuthTolerantClient(port)
     before = after = await _differences(reader.port, planner, image, entities)
-    due = [each for each in before if each.subject not in unusable and (passwords or not _has_secret(each, image))]
+    unwritable = {*unusable, *(() if passwords else with_secrets(image, entities))}
+    due = [each for each in before if each.subject not in unwritable]
     if due:
         zookeeper = MigrationZooKeeper(port, lambda: int(real_time.time() * 1000), passwords=passwords)
         with suppress(FencedError, RequestFailedError, RequestTooLargeError, UnrepairableError):
@@ -139,8 +139,10 @@ def _with_deletions_marked(
             yield replace(operation, ops=(Create(paths.delete_topic(operation.subject)),))
 
 
-def _has_secret(operation: ZkOperation, image: MetadataImage) -> bool:
-    if operation.type is not Type.UPDATE_BROKER_CONFIG:
-        return False
-    name = paths.entity_name(operation.ops[0].path.rpartition("/")[2]) or ""
-    return any(map(is_password_config, image.configs[ConfigResource(ResourceType.BROKER, name)]))
+def with_secrets(image: MetadataImage, entities: set[str]) -> list[str]:
+    """Return the subjects of the broker configs among `entities` that have a secret."""
+    return [
+        f"brokers/{resource.name or paths.DEFAULT_ENTITY}"
+        for resource, configs in excerpt(image, entities).configs.items()
+        if any(map(is_password_config, configs))
+    ]

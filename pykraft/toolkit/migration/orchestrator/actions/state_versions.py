@@ -15,7 +15,6 @@ from pykraft.core.migration.zk_contents import PlainPasswords
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.toolkit.migration.orchestrator.progress import Reporter
 from pykraft.zookeeper import paths
-from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import get_data_many
 from pykraft.zookeeper.port import DataResult, Op, SetData, ZooKeeperPort, failed_index, request_bytes
 
@@ -26,12 +25,13 @@ REPORT_INTERVAL_S: Final = 10.0
 
 async def raise_state_versions(
     port: ZooKeeperPort, image: MetadataImage, topics: Collection[str], report: Reporter
-) -> None:
+) -> list[str]:
     """Write each state znode of `topics` again, unchanged, until its version has reached the partition epoch.
 
     Kafka's controller writes a znode once for several changes. ZooKeeper's controller takes the version for the
     partition epoch, and brokers ignore its decisions while they know a higher one (Partition.scala). Every write is
-    conditional, so a KRaft controller may be writing too. Raises ZooKeeperError.
+    conditional, so a KRaft controller may be writing too. Returns the paths of the znodes that stay behind. Raises
+    ZooKeeperError.
     """
     left, reported_s = 0, -math.inf
 
@@ -47,11 +47,11 @@ async def raise_state_versions(
     for _attempt in range(RAISE_ATTEMPTS_MAX):
         behind = list((await _behind(port, image, topics)).items())
         if not behind:
-            return
+            return []
         left = sum(len(versions) for _, versions in behind)
         for start in range(0, len(behind), PARTITIONS_PER_READ_MAX):
             await _raise(port, dict(behind[start : start + PARTITIONS_PER_READ_MAX]), on_written)
-    raise ZooKeeperError("the versions of partition state znodes stay behind their partition epochs: check their ACLs")
+    return list(await _behind(port, image, topics))
 
 
 async def _behind(port: ZooKeeperPort, image: MetadataImage, names: Collection[str]) -> dict[str, range]:

@@ -34,17 +34,23 @@ from pykraft.toolkit.migration.findings import Acceptances, blockers
 from pykraft.toolkit.migration.log_history.changed_entities import entity_written_by
 from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 from pykraft.toolkit.migration.log_history.log_tail import LogTail
-from pykraft.toolkit.migration.orchestrator.actions.last_writes import LastWrites, fence_controllers, write_entities
+from pykraft.toolkit.migration.orchestrator.actions.last_writes import (
+    LastWrites,
+    fence_controllers,
+    with_secrets,
+    write_entities,
+)
 from pykraft.toolkit.migration.orchestrator.actions.managed_node import ChangeError
 from pykraft.toolkit.migration.orchestrator.actions.state_versions import raise_state_versions
 from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState
 from pykraft.toolkit.migration.orchestrator.observation import checks
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode
-from pykraft.toolkit.migration.orchestrator.progress import Reporter
+from pykraft.toolkit.migration.orchestrator.progress import Reporter, as_warning
 from pykraft.toolkit.migration.progress.hazards import replay_hazards
 from pykraft.toolkit.migration.progress.next_steps import BEFORE_BROKER_RESTART
 from pykraft.toolkit.migration.progress.status import StatusFacts, has_older_log, has_wrong_zookeeper
 from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.ops import get_data, require_applied
 from pykraft.zookeeper.port import Delete, Op, SetData, ZooKeeperPort
 
@@ -82,12 +88,14 @@ class _Compared(NamedTuple):
     """A comparison that has found nothing that stops a rollback.
 
     When it began, /migration had `stored_offset` and the log ended at `log_offset`. So the entities without a change
-    after `stored_offset` were equal, except for the `accepted` ones.
+    after `stored_offset` were equal, except for the `accepted` ones. `accepted_subjects` also names the accepted
+    differences that no write can repair.
     """
 
     stored_offset: int
     log_offset: int
     accepted: frozenset[str] = frozenset()
+    accepted_subjects: frozenset[str] = frozenset()
 
 
 class ZooKeeperHandback:
@@ -136,7 +144,7 @@ class ZooKeeperHandback:
         needed_offset = stored_offset if state.has_no_controller else stored_offset + 1
         if any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in state.nodes):
             needed_offset = max(needed_offset, self._first_log_offset)
-        accepted = frozenset[str]()
+        accepted = list[ZkOperation]()
 
         async def without_lag(found: list[ZkOperation], image: MetadataImage) -> list[ZkOperation]:
             nonlocal accepted
@@ -145,9 +153,7 @@ class ZooKeeperHandback:
             lasting = [each for each in found if entity_written_by(each) not in changed or _is_replaced(each, image)]
             # An id that accepts every difference does not give up the changes that merely lag.
             named = [] if self._acceptances.accepts(Code.ZOOKEEPER_LACKS) else found
-            left = {each.subject for each in unaccepted(named, self._acceptances)}
-            kept = [*lasting, *(each for each in named if each.subject not in left)]
-            accepted = frozenset(filter(None, map(entity_written_by, kept)))
+            accepted = [*self._accepted(lasting), *self._accepted(named)]
             is_moving = len(lasting) < len(found) and await checks.stored_offset(port) >= needed_offset
             return lasting if is_moving else found
 
@@ -155,8 +161,13 @@ class ZooKeeperHandback:
             port, log.image, controller, None, self._acceptances, narrow=without_lag
         )
         if not missing:
-            self._compared = _Compared(stored_offset, log_offset, accepted)
+            entities = frozenset(filter(None, map(entity_written_by, accepted)))
+            self._compared = _Compared(stored_offset, log_offset, entities, frozenset(op.subject for op in accepted))
         return missing, warnings
+
+    def _accepted(self, found: list[ZkOperation]) -> list[ZkOperation]:
+        left = {each.subject for each in unaccepted(found, self._acceptances)}
+        return [each for each in found if each.subject not in left]
 
     async def prepare(
         self,
@@ -183,7 +194,10 @@ class ZooKeeperHandback:
         await tail.wait_for(image.offset)
         # A write that the controller has yet to make would take the version past the epoch.
         unwritten = _topics(tail.changes.after(stored_offset))
-        await raise_state_versions(port, image, image.topics_by_name.keys() - unwritten, report)
+        if await raise_state_versions(port, image, image.topics_by_name.keys() - unwritten, report):
+            raise ZooKeeperError(
+                "the versions of partition state znodes stay behind their partition epochs: check their ACLs"
+            )
         await tail.wait_for(image.offset)
         self._is_log_trusted, self._has_stopped_majority = _is_trusted(status), ends_majority
         has_hazards = status.has_kafkas_problems and blockers(replay_hazards(image, log.delta))
@@ -199,15 +213,17 @@ class ZooKeeperHandback:
         """
         warnings = [] if is_prepared else [UNKNOWN_EPOCHS]
         self._following.cancel()
-        lacking: Sequence[str] = ()
+        lacking: list[str] = []
         if self._tail is not None and (changed := self._changed_since_comparison()) is not None:
             image = self._tail.image
             if self._is_log_trusted and image.zk_migration_state is ZkMigrationState.MIGRATION:
                 lacking = await self._write_last_changes(port, image, changed, report, warnings)
-            await raise_state_versions(port, image, _topics(changed), report)
+            lacking += await raise_state_versions(port, image, _topics(changed), report)
         await release(port, states_epoch)
         self.forget()
         if lacking:
+            for each in warnings:
+                report(as_warning(each))
             raise LostChangesError(lacking)
         return warnings
 
@@ -221,6 +237,7 @@ class ZooKeeperHandback:
     ) -> list[str]:
         """Write what ZooKeeper lacks of the `changed` entities, and return the names of what it still lacks."""
         assert self._compared is not None
+        assert self._tail is not None
         fence = await fence_controllers(port)
         if fence is None:  # A broker has taken over, and what ZooKeeper has may be newer than the log.
             warnings += [_TAKEN_OVER] if changed else []
@@ -231,6 +248,7 @@ class ZooKeeperHandback:
         if left_alone := sorted(changed & self._compared.accepted):
             warnings.append(f"the last changes of {one_line(some(left_alone))} are not written: their ids are accepted")
         unusable = unaccepted(unusable_in_zookeeper(image), self._acceptances)
+        unusable = [each for each in unusable if each.subject not in self._compared.accepted_subjects]
         result = await write_entities(
             port,
             fence,
@@ -241,7 +259,10 @@ class ZooKeeperHandback:
         )
         _report(result, report)
         warnings += (_REPLACED.format(one_line(each.subject)) for each in result.written if _is_replaced(each, image))
-        return [*dict.fromkeys([*result.lacking, *(each.subject for each in unusable)])]
+        lacking = [*result.lacking, *(each.subject for each in unusable)]
+        if self._passwords is None:  # No comparison shows whether a secret has changed.
+            lacking += with_secrets(image, self._tail.changes.after(fence.kraft_metadata_offset))
+        return sorted({*lacking})
 
     def _followed(self, log: LeadersLog, stored_offset: int) -> LogTail:
         """Return the followed log, and begin to follow it if that has not happened yet."""

@@ -13,6 +13,7 @@ from pykraft.client.zk_reader import state_from
 from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.core.controller.releases import Release
+from pykraft.core.controller.secrets import HIDDEN
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.core.migration.operations import ZkOperation, ZkOperationType
@@ -73,21 +74,24 @@ async def missing_writes(
     missing = await missing_operations(port, read, _passwords(controller), settle_s)
     others = [each for each in missing if each.type is not ZkOperationType.UPDATE_BROKER_CONFIG]
     if (unknown := _unknown_encoder_settings(controller)) and others != missing:
-        return others, [f"{unknown[0]} comes from a config provider: broker configs are not compared with ZooKeeper"]
+        cause = "comes from a config provider" if unknown[0] in controller.unknown else "is not known on this host"
+        return others, [f"{unknown[0]} {cause}: broker configs are not compared with ZooKeeper"]
     return missing, []
 
 
 def known_passwords(controller: KafkaConfig) -> PasswordEncoder | None:
-    """Return the encoder of the secrets in ZooKeeper, or None if one of its settings comes from a config provider."""
+    """Return the encoder of the secrets in ZooKeeper, or None if one of its settings is unknown."""
     return None if _unknown_encoder_settings(controller) else _passwords(controller)
 
 
 def _passwords(controller: KafkaConfig) -> PasswordEncoder:
-    return password_encoder(controller.known.get(SECRET, ""), controller.known) or PlainPasswords()
+    secret = controller.known.get(SECRET, "")
+    return password_encoder("" if secret == HIDDEN else secret, controller.known) or PlainPasswords()
 
 
 def _unknown_encoder_settings(controller: KafkaConfig) -> list[str]:
-    return [key for key in (SECRET, CIPHER_SETTING) if key in controller.unknown]
+    """Return the settings that come from a config provider, or that an agent's report hides."""
+    return [key for key in (SECRET, CIPHER_SETTING) if key in controller.unknown or controller.known.get(key) == HIDDEN]
 
 
 async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> list[str]:
