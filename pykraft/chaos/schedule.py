@@ -102,8 +102,8 @@ class Schedule(NamedTuple):
         tables = [_lines({"format": FORMAT, "description": self.description, "duration_s": self.duration_s})]
         if self.wait_for_application:
             tables[0] += _lines({"wait_for_application": True})
-        if self.optional_rules:
-            tables[0] += _lines({"optional_rules": True})
+        if self.optional_rules != _is_ours(self.description):
+            tables[0] += _lines({"optional_rules": self.optional_rules})
         for at_s, fault, other in self.steps:
             more = {} if other is None else {"with_transactions": _table(other)}
             tables.append("[[step]]\n" + _lines({"at_s": at_s, **_table(fault), **more}))
@@ -130,7 +130,7 @@ def load_schedule(source: str | os.PathLike[str]) -> Schedule:
         raise FaultError(str(error)) from error
     check_format_version(document.get("format"), FORMAT, name)
     try:
-        return _schedule(name, {"optional_rules": source in shipped_names(), **document})
+        return _schedule(name, document)
     except FaultError as error:
         raise FaultError(f"{name}: {error}") from None
 
@@ -153,8 +153,14 @@ def _schedule(name: str, document: Mapping[str, Any]) -> Schedule:
         raise FaultError(f"a step has at_s={steps[-1].at_s:g}, after duration_s={duration_s:g}: raise the duration")
     description = converted("description", document.get("description", ""), str)
     waits = converted("wait_for_application", document.get("wait_for_application", False), bool)
-    optional = converted("optional_rules", document["optional_rules"], bool)
+    optional = converted("optional_rules", document.get("optional_rules", _is_ours(description)), bool)
     return Schedule(name, description, duration_s, tuple(steps), wait_for_application=waits, optional_rules=optional)
+
+
+def _is_ours(description: str) -> bool:
+    """Return whether a description is that of a seeded or shipped schedule, whose rules suit no one application."""
+    shipped = (read_toml(path, "a schedule")["description"] for path in SHIPPED.glob("*.toml"))
+    return re.fullmatch(r"Seed \d+, for the brokers [\d, ]+", description) is not None or description in shipped
 
 
 def _step(number: int, table: Mapping[str, Any]) -> Step:

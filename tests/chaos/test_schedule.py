@@ -32,6 +32,15 @@ def test_a_schedule_round_trips_through_toml(load):
         assert load(schedule.to_toml())[1:] == schedule[1:]
 
 
+def test_a_saved_generated_or_built_in_schedule_has_optional_rules_without_saying_so(load):
+    for schedule in seeded_schedule(0), seeded_schedule(7).with_restarts(2), *map(load_schedule, shipped_names()):
+        text = schedule.to_toml().replace("optional_rules = true\n", "")  # as earlier releases have saved it
+        assert load(text).optional_rules
+        assert not load(text.replace(schedule.description, "Our own")).optional_rules
+        strict = load(f"optional_rules = false\n{text}")
+        assert not load(strict.to_toml()).optional_rules
+
+
 def test_the_same_seed_gives_the_same_schedule():
     assert seeded_schedule(1) == seeded_schedule(1)
     assert seeded_schedule(1).steps != seeded_schedule(2).steps
@@ -45,7 +54,7 @@ def test_a_seeded_schedule_keeps_the_steps_that_release_0_3_generated():
     plain = []
     for schedule in schedules:
         steps = (Step(*step[:2]) for step in schedule.steps if not is_added(step.fault))
-        plain.append(schedule._replace(steps=tuple(steps))._replace(optional_rules=False).to_toml())
+        plain.append(schedule._replace(steps=tuple(steps)).to_toml())
     assert sha256("".join(plain).encode()).hexdigest()[:16] == "8811509decf02d58"
     assert all({"kill_in_commit", "rebalance"} < {fault.name for fault in each.faults} for each in schedules)
 
