@@ -156,6 +156,16 @@ def test_the_search_follows_links_ends_in_a_circle_and_refuses_a_link_that_leads
     assert "c2 cannot be read" in run("verify", folder, code=2)[1]
 
 
+def test_the_search_finds_a_linked_log_whose_target_it_has_passed_under_another_name(log, tmp_path, run):
+    folder = log.parent.parent
+    for node in "node-2", "node-3":
+        (folder / node).mkdir()
+    (folder / "node-2" / DIRECTORY).symlink_to(log)
+    run("verify", folder)
+    (folder / "node-3" / DIRECTORY).symlink_to(shutil.copytree(log, folder / "disk"))
+    assert "holds 2 metadata logs" in run("verify", folder, code=2)[1]
+
+
 def test_archives_are_unpacked_only_into_a_private_directory(log, tmp_path):
     path = tar(tmp_path / "a.tar", (f"{tmp_path}/out/{SEGMENT}", (log / SEGMENT).read_bytes()), ("link", str(tmp_path)))
     [segment] = open_log(path).reader.segments

@@ -146,7 +146,7 @@ def on_disk(path: Path, wanted: Wanted) -> Path:
         inner = path.relative_to(archive)
         path = unpacked(archive, wanted) / inner
         if ".." in inner.parts or not (exists(path) or archive_of(path)):
-            raise NotALogError(f"{shown_path(archive)} has no metadata log in {inner}")
+            raise NotALogError(f"{shown_path(archive)} has no metadata log in {inner}, or only a packed one")
     raise NotALogError(f"{shown_path(path)} is packed more than {NESTED_ARCHIVES_MAX} times: unpack it yourself")
 
 
@@ -295,19 +295,19 @@ def _search(top: Path) -> Path:
     """
     if own := log_in(top):
         return own
-    named: list[Path] = []
+    named: dict[Path, Path] = {}
     others: list[Path] = []
     files: list[Path] = []
     for directory, below, names in walk(top):
         if METADATA_DIRECTORY in below:
-            below[:] = [METADATA_DIRECTORY]  # The others are the partitions of a broker.
-        elif directory.name == METADATA_DIRECTORY:
-            named += filter(None, [log_in(directory)])
+            below.clear()  # The others are the partitions of a broker.
+            if log := log_in(directory / METADATA_DIRECTORY):
+                named.setdefault(log.resolve(), log)
         elif is_copy(top) and any(map(_is_log_name, names)):
             others += [] if _is_of_a_topic(directory) else [directory]
         elif is_copy(top):
             files += [directory / name for name in names if name not in _STATE_FILES]
-    found = sorted(named or others or files)
+    found = sorted(named.values() or others or files)
     if not found:
         raise _no_log(top)
     if len(found) > 1:
