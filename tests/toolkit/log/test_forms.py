@@ -82,9 +82,9 @@ def forms():
     ]
 
 
-def recovered(path):
+def recovered(*arguments):
     shutil.rmtree("new", ignore_errors=True)
-    code, printed, error = log_command("recover", path, *UNCHECKED, "--to=new", "--node-id=9", "--json")
+    code, printed, error = log_command("recover", *arguments, *UNCHECKED, "--to=new", "--node-id=9", "--json")
     return code, error if code else json.loads(printed)["last_offset"]
 
 
@@ -155,13 +155,46 @@ def test_a_node_that_has_only_indexes_left_is_not_passed_over_beside_an_older_co
     assert (code, "is missing" in error) == (2, True)
 
 
-def test_a_text_in_windows_1252_keeps_its_names_and_one_that_changes_its_encoding_is_refused():
+@pytest.mark.parametrize(("form", "node_id"), [("other", 81), ("other.survey", 82)])  # A process warns only once.
+def test_a_recovery_names_a_node_whose_input_has_no_metadata_log(form, node_id, caplog):
+    node(random.Random(1), has_snapshot=False)
+    Path("other").mkdir()
+    write_meta_properties(Path("other"), MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", node_id))
+    shutil.make_archive(f"other/{METADATA_DIRECTORY}", "gztar", "all/node", METADATA_DIRECTORY)
+    output_of("survey", "other", "--to=other.survey")
+    assert recovered("all/node", form)[0] == 0
+    assert f"no {METADATA_DIRECTORY} of node(s) {node_id} " in caplog.text
+
+
+def test_a_renamed_log_with_kafkas_empty_files_is_one_input():
+    log = node(random.Random(1), has_snapshot=True)
+    expected = recovered("all/node")
+    shutil.copytree(log, "copy")
+    Path("copy", f"{0:020}.index.deleted").touch()
+    assert recovered("copy", "--cluster-id=MkU3OEVBNTcwNTJENDM2Qg") == expected
+
+
+@pytest.mark.parametrize("content", [b"", bytes(4096)], ids=["empty", "zeros"])
+def test_a_recovery_does_not_pass_over_a_failed_copy_beside_a_log(content):
+    log = node(random.Random(1), has_snapshot=True)
+    shutil.copytree(log, f"folder/{METADATA_DIRECTORY}")
+    for folder in "all", "folder":
+        Path(folder, "12.survey").write_bytes(content)
+    for path in "folder", shutil.make_archive("packed", "tar", "all"):
+        code, error = recovered(path)
+        assert (code, f"{path}/12.survey" in error) == (2, True)
+
+
+def test_a_text_in_windows_1252_and_one_that_changes_its_encoding_are_refused():
     log = Log(Path("log"))
     log.add(*topic("orders", [1]), config(2, "orders", "cleanup.policy", "José"))
     log.idle(3)
     text = run("log", "dump", "log").output
     Path("windows.txt").write_bytes(text.encode("cp1252"))
-    assert open_log("windows.txt").image().topic_configs("orders") == {"cleanup.policy": "José"}
+    code, _, error = log_command("image", "windows.txt")
+    assert (code, "save it as UTF-8" in error) == (2, True)
+    Path("cut.txt").write_bytes(f"{text}Regards, José".encode()[:-1])
+    assert open_log("cut.txt").image().topic_configs("orders") == {"cleanup.policy": "José"}
     lines = text.splitlines(keepends=True)
     for codecs in ("utf-8", "utf-16"), ("utf-16", "utf-8"):
         Path(codecs[0]).write_bytes("".join(lines[:6]).encode(codecs[0]) + "".join(lines[6:]).encode(codecs[1]))

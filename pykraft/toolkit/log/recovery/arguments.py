@@ -71,11 +71,13 @@ def _entries(top: Path) -> list[Path]:
 
 
 def _may_be_an_input(path: Path) -> bool:
-    """Return whether a file that no log needs is a survey or an archive, or is empty as after a failed copy."""
-    if not is_file(path) or path.name == LOCK_NAME:
+    """Return whether a file that no log needs is a survey or an archive, or is blank as after a failed copy."""
+    if not is_file(path) or path.name == LOCK_NAME or re.match(r"\d{20}", path.name):
         return False
     head = head_of(path)
-    return need_of(path.name, head) is Need.NOTHING and (not head or (is_archive(head) and is_dir(_unpacked(path))))
+    if need_of(path.name, head) is not Need.NOTHING:
+        return False
+    return not any(head) or (is_archive(head) and is_dir(_unpacked(path)))
 
 
 def _unpacked(path: Path) -> Path:
@@ -91,9 +93,9 @@ def _unpacked(path: Path) -> Path:
 
 
 def _need_of_node(name: str, head: bytes) -> Need:
-    """Return how much a recovery needs of an archive's member. Links and empty files may stand for a missing input."""
+    """Return how much a recovery needs of an archive's member. Links and blank files may stand for a missing input."""
     if name.endswith(".timeindex") and head.endswith(bytes(_TIME_INDEX_ENTRY_BYTES)):
         return Need.NAME  # It is preallocated: 10 MiB that tell nothing.
     if _REPLICA_FILE.fullmatch(name) or is_archive(head) or need_of(name, head) is Need.CONTENT:
         return Need.CONTENT
-    return Need.NOTHING if head else Need.NAME
+    return Need.NOTHING if any(head) else Need.NAME

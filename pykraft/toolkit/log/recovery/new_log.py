@@ -159,6 +159,7 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
     open_transaction = image.transaction_start_offset
     values = _abort_transaction(image, best.last_offset + 1, epoch)
     disks = without_repetitions([*inputs.surveyed, *read_disks(metas, progress)])
+    _warn_of_missing_logs(disks, owners)
     deleted = _deleted_topics(image, disks, logs, copies, progress)
     plan, report = decide(image, disks, inputs.lost_brokers, deleted)
     require_surveys(report, inputs.unchecked_brokers)
@@ -206,6 +207,15 @@ def _check_inputs(inputs: Inputs, target: Path) -> None:
         _check_input(data if data == Path(name).resolve() else log.root.resolve(), data, name, target)
     for data, name in inputs.directories.items():
         _check_input(data, data, name, target)
+
+
+def _warn_of_missing_logs(disks: Sequence[Disk], owners: Sequence[MetaProperties | None]) -> None:
+    """Name the nodes among the inputs that have contributed no copy, since every node has a metadata log."""
+    if nodes := sorted({disk.node_id for disk in disks} - {each.node_id for each in owners if each}):
+        warn_once(
+            f"no {METADATA_DIRECTORY} of node(s) {', '.join(map(str, nodes))} is known to be among the inputs. If such"
+            " a copy is packed, renamed or on another disk, and may have later changes, recover again with it"
+        )
 
 
 def _cluster_ids(metas: Mapping[Path, MetaProperties], surveyed: Sequence[Disk]) -> dict[str, str | None]:

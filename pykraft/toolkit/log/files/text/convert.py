@@ -5,6 +5,7 @@ Offsets stay as they are: a NoOpRecord stands in for each record that is missing
 
 from __future__ import annotations
 
+import codecs
 import re
 from collections.abc import Iterator, Sequence
 from itertools import groupby
@@ -108,10 +109,14 @@ class Conversion:
                 )
         with path.open("rb") as file:
             pieces = filter(None, read_lines(file, ENTRY_CHARACTERS_MAX))
-            lines = (_decoded(each) for piece in pieces for each in piece.splitlines())  # also at CR
-            for count, _ in enumerate(parser.read(lines)):
-                if count > 2 * RECORDS_MAX:
-                    raise self._too_large()
+            # A line also ends at CR, and a shortened one may end inside a character.
+            lines = (codecs.utf_8_decode(each)[0] for piece in pieces for each in piece.splitlines())
+            try:
+                for count, _ in enumerate(parser.read(lines)):
+                    if count > 2 * RECORDS_MAX:
+                        raise self._too_large()
+            except UnicodeDecodeError:
+                raise NotALogError(f"{self._shown} has bytes that are not UTF-8 text: save it as UTF-8") from None
         every = [each for records in (parser.records, *(s.records for s in parser.snapshots)) for each in records]
         if not any(each.value is not None and each.control_type is None for each in every):
             unread = parser.unplaced + sum(each.value is None for each in every)
@@ -326,14 +331,6 @@ def _end_by_time(snapshot: Sequence[TextRecord], records: Sequence[TextRecord]) 
         return OffsetAndEpoch(0, epoch)
     contained = next((each for each in reversed(records) if each.timestamp_ms <= time_ms), None)
     return OffsetAndEpoch(records[0].offset if contained is None else contained.offset + 1, epoch)
-
-
-def _decoded(line: bytes) -> str:
-    """Decode a line as UTF-8, or else as Windows-1252, in which Java and editors on Windows write by default."""
-    try:
-        return line.decode()
-    except UnicodeDecodeError:
-        return line.decode("cp1252", errors="replace")
 
 
 def _batches(offset: int, records: Sequence[TextRecord], *, fills_gaps: bool = True) -> Iterator[bytes]:
