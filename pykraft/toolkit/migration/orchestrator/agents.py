@@ -137,7 +137,10 @@ class Agent:
 
 
 def upgrade_demand(reports: Mapping[int, AgentReport]) -> str | None:
-    """Return a message that names the outdated agents, if there are any. They could give a node a wrong file."""
+    """Return a message that names the outdated agents, if there are any.
+
+    They could give a node a wrong file, or lead a rollback that loses the last changes.
+    """
     if outdated := [node_id for node_id, report in reports.items() if report.revision < REVISION]:
         return f"the agent of node {some(outdated)} is too old: upgrade pykraft there, and restart the agent"
     return None

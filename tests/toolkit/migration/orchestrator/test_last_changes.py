@@ -16,11 +16,12 @@ from pykraft.testing.migration.handle import stages_of
 from pykraft.toolkit.migration.orchestrator import agents, migrate
 from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import LostChangesError, ZooKeeperHandback
 from pykraft.toolkit.migration.orchestrator.cluster import INTERRUPTED_HANDBACK
+from pykraft.toolkit.migration.orchestrator.actions import zookeeper_handback
 from pykraft.toolkit.migration.orchestrator.decisions.steps import ROLLBACK_GOAL
 from pykraft.toolkit.migration.orchestrator.runner import Outcome
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acls import PERM_READ, ZkAcl
-from pykraft.zookeeper.fake.server import FakeZooKeeperPort
+from pykraft.zookeeper.fake.server import FakeZooKeeperPort, Fault, FaultKind, On
 from pykraft.zookeeper.port import Check, SetData, failed_index
 from tests.support.profile import seeds
 from tests.support.waiting import until
@@ -213,8 +214,17 @@ def test_a_write_that_the_stopped_controller_has_in_flight_cannot_undo_a_later_c
     assert (late, ("config", "orders") in shown(m)) == ([0], True)
 
 
-def test_a_change_that_cannot_be_written_fails_the_rollback_after_a_broker_has_taken_over(dual_write):
-    m = dual_write()
+@pytest.mark.parametrize("lost_responses", [0, 1])
+def test_a_change_that_cannot_be_written_fails_the_rollback_after_a_broker_has_taken_over(
+    dual_write, monkeypatch, lost_responses
+):
+    m, fault = dual_write(), Fault(FaultKind.LOSE_AFTER_APPLY, On.WRITE, paths.MIGRATION, times=lost_responses)
+
+    def release(*arguments, release=zookeeper_handback.release):
+        stages_of(m).nodes.zookeeper.inject(fault)
+        return release(*arguments)
+
+    monkeypatch.setattr(zookeeper_handback, "release", release)
     at_the_last_stop(m, lambda: [change(m, ledger.acl, name) for name in ("team/billing", "new")])
     with pytest.raises(ControllerError, match="Topic:team/billing"):
         m.rollback()

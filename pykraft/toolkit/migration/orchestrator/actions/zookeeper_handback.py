@@ -50,10 +50,11 @@ from pykraft.toolkit.migration.progress.hazards import replay_hazards
 from pykraft.toolkit.migration.progress.next_steps import BEFORE_BROKER_RESTART
 from pykraft.toolkit.migration.progress.status import StatusFacts, has_older_log, has_wrong_zookeeper
 from pykraft.zookeeper import paths, znodes
-from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.errors import ConnectionLossError, ZooKeeperError
 from pykraft.zookeeper.ops import get_data, require_applied
 from pykraft.zookeeper.port import Delete, Op, SetData, ZooKeeperPort
 
+RECONNECT_S: Final = 30.0
 UNKNOWN_EPOCHS: Final = (
     "the metadata log could not be read before the controllers stopped, so brokers may know higher partition epochs"
     " than ZooKeeper and ignore new leaders: if partitions stay under-replicated, restart each of their brokers by"
@@ -219,7 +220,12 @@ class ZooKeeperHandback:
             if self._is_log_trusted and image.zk_migration_state is ZkMigrationState.MIGRATION:
                 lacking = await self._write_last_changes(port, image, changed, report, warnings)
             lacking += await raise_state_versions(port, image, _topics(changed), report)
-        await release(port, states_epoch)
+        try:
+            await release(port, states_epoch)
+        except ConnectionLossError:  # If ZooKeeper has applied it, no later step would report these results.
+            with trio.move_on_after(RECONNECT_S):
+                await port.session.wait_connected()
+            await release(port, states_epoch)
         self.forget()
         if lacking:
             for each in warnings:

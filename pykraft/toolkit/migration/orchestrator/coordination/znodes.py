@@ -18,7 +18,7 @@ from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, M
 from pykraft.zookeeper.znodes import ZnodeError
 
 FORMAT_VERSION: Final = 1
-REVISION: Final = 3
+REVISION: Final = 4
 """The capability level that agents report. A migration waits while an agent reports a lower one."""
 ROOT: Final = "/pykraft-migration"
 LOCK: Final = f"{ROOT}/conductor"
