@@ -14,9 +14,9 @@ from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProd
 from pykraft.testing import ControllerError, kafka_migration
 from pykraft.testing.migration.handle import stages_of
 from pykraft.toolkit.migration.orchestrator import agents, migrate
+from pykraft.toolkit.migration.orchestrator.actions import zookeeper_handback
 from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import LostChangesError, ZooKeeperHandback
 from pykraft.toolkit.migration.orchestrator.cluster import INTERRUPTED_HANDBACK
-from pykraft.toolkit.migration.orchestrator.actions import zookeeper_handback
 from pykraft.toolkit.migration.orchestrator.decisions.steps import ROLLBACK_GOAL
 from pykraft.toolkit.migration.orchestrator.runner import Outcome
 from pykraft.zookeeper import paths, znodes
