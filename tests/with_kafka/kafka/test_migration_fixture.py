@@ -16,6 +16,7 @@ from pykraft.testing.controllers.zookeeper_access import copy_tree
 from tests.lab.helpers import require_whole
 from tests.support.profile import chosen
 from tests.testing.migration import backups, procedures, twins
+from tests.testing.migration.rollback_by_hand import finish_a_rollback_by_hand
 
 
 def start_clients(m):
@@ -196,3 +197,9 @@ def test_dual_write_and_rollback_succeed_despite_injected_errors_and_a_killed_co
     m.controller.kill()
     m.rollback()
     assert m.broker(1).mode == "zookeeper"
+
+
+@pytest.mark.nightly
+def test_a_killed_brokers_partition_gets_a_leader_after_a_rollback_that_was_begun_by_hand(tmp_path):
+    with testing.kafka_migration(tmp_path, release="3.9.2", controller="kafka") as m:
+        finish_a_rollback_by_hand(m, also_deleted=[])

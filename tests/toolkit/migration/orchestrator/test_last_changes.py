@@ -26,6 +26,7 @@ from pykraft.zookeeper.port import Check, SetData, failed_index
 from tests.support.profile import seeds
 from tests.support.waiting import until
 from tests.testing.migration import ledger
+from tests.testing.migration.rollback_by_hand import finish_a_rollback_by_hand
 from tests.toolkit.migration.orchestrator.running_agents import poll_quickly, with_agents
 
 pytestmark = pytest.mark.integration
@@ -322,21 +323,7 @@ def test_a_rollback_that_is_killed_at_random_moments_loses_nothing_and_ends(dual
 @pytest.mark.parametrize("also_deleted", [[], [paths.MIGRATION]], ids=["/controller", "/controller and /migration"])
 def test_a_rollback_that_was_begun_by_hand_ends_with_working_elections(also_deleted):
     with kafka_migration(simulated=True, like_kafka=True, zookeeper_session_timeout_ms=6000) as m:
-        m.advance("quorum")
-        m.controllers.stop()
-        state = m.controllers.log_dirs[0] / "__cluster_metadata-0" / "quorum-state"
-        state.write_text(json.dumps(json.loads(state.read_text()) | {"leaderEpoch": 40, "leaderId": -1, "votedId": -1}))
-        m.controllers.start()
-        m.advance("dual-write")
-        m.controller.create_topic("orders", assignments=[[1, 2]])
-        assert m.zk_diff(timeout_s=DEADLINE_S) == []
-        m.controllers.stop()
-        for path in *also_deleted, paths.CONTROLLER:
-            m.zookeeper.delete(path)
-        m.rollback()
-        m.broker(1).stop()
-        state_path = paths.topic_partition_state("orders", 0)
-        m.zookeeper.wait(lambda zk: json.loads(zk.get(state_path))["leader"] == 2, DEADLINE_S)
+        finish_a_rollback_by_hand(m, also_deleted)
 
 
 def test_an_id_that_accepts_an_unwritable_acl_together_with_another_difference_fails_no_rollback(dual_write):
