@@ -183,7 +183,7 @@ async def test_a_user_znode_with_an_unescaped_name_is_kept_up_to_date_except_in_
 
 async def test_an_unescaped_znode_emits_an_event_on_every_sync_but_is_logged_only_once(caplog):
     emit, znodes = Mock(), [RAW, "/config/users/bob@x"]
-    planner = ZkPlanner(EPOCH, differences=reporting_differences(Mock(like_kafka=False), emit))
+    planner = ZkPlanner(EPOCH, differences=reporting_differences(Mock(like_kafka=False, release_name=""), emit))
     sides = sides_with(dict.fromkeys(znodes, CURRENT), scram("ann@x"), scram("bob@x"))
     for _ in range(3):
         await sides.run(await planned(sides, planner))
