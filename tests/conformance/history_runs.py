@@ -6,6 +6,7 @@ from unittest.mock import patch
 import trio
 
 from pykraft.conformance.case import Option
+from pykraft.conformance.controller.histories import receiver
 from pykraft.conformance.controller.histories import run as scheduling
 from pykraft.conformance.controller.histories.cases import GROUP
 from pykraft.conformance.controller.histories.generator.openings import OPENINGS
@@ -13,6 +14,7 @@ from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Verdict, is_inconclusive
 from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.terminal import details
+from pykraft.testing.controllers.handle import group_of
 
 AUTHORIZER = {
     "authorizer_class_name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -35,7 +37,19 @@ def history_results(controller, *names, release=None, **options):
         selection = Selection(release=release, allowed=[Option.DISRUPTIVE] * settings.histories_fail_over)
         return await run([GROUP], await Controller.find(settings), selection)
 
-    with only_histories(*names):
+    def end_sessions():
+        for broker in controller.read(lambda image: list(image.brokers.values())):
+            group_of(controller).free_broker_id(broker.id, broker.epoch)
+
+    async def outwait_session(self, broker_id):
+        """End the fenced brokers' sessions at once, since those of a test's controller are too long to wait for."""
+        if self._session_waits == receiver.SESSION_WAITS_MAX:
+            return False
+        self._session_waits += 1
+        await trio.to_thread.run_sync(end_sessions)
+        return True
+
+    with only_histories(*names), patch.object(receiver.JudgingReceiver, "outwait_session", outwait_session):
         return {each.id: each for each in trio.run(run_group)}
 
 
