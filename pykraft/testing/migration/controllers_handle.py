@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal
 
+from pykraft.common.path_checks import exists
 from pykraft.core.log.meta_properties import read_meta_properties
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.mistakes import Explained
@@ -94,7 +95,7 @@ class MigratingControllers(Explained):
             path = self._nodes.path(node_id)
             edit_config(path, {**settings, **connect})
             # A restart replaces an address that the backup lacks, since the migration must have filled it in.
-            if connect and (backup := path.with_name(path.name + BEFORE_MIGRATION)).exists():
+            if connect and exists(backup := path.with_name(path.name + BEFORE_MIGRATION)):
                 edit_config(backup, connect)
             wanted = self._mode(node_id) if mode is None else _MODES[mode]
             self._stages.restart(node_id, wanted, is_new=read_meta_properties(directory) is None)
