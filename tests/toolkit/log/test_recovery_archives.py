@@ -14,6 +14,7 @@ from pykraft.cli.main import main
 from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.toolkit.log.errors import warn_once
 from tests.toolkit.log.disks import messages, write_replica, write_segment
 from tests.toolkit.log.logs import UNCHECKED, Log, topic, topic_id
 
@@ -51,6 +52,7 @@ def recover(tmp_path, capsys, caplog):
         """Run `log recover`. Return its exit code, its output with the warnings, and the recovered segments."""
         shutil.rmtree("new", ignore_errors=True)
         caplog.clear()
+        warn_once.cache_clear()  # Each command is a process of its own.
         code = main(["log", "recover", "c", "b2", *map(str, words), "--to", "new", "--node-id=9", "--json"])
         out, error = capsys.readouterr()
         found = json.loads(out or "{}") | {"directory_id": None, "error": error, "warnings": caplog.messages}
