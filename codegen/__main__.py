@@ -3,8 +3,6 @@
 To write the generated files, run `tools/generate`.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import sys
@@ -15,6 +13,7 @@ from codegen.modules import module_name, module_text
 from codegen.registry import api_text, releases_module_text
 from codegen.releases import load_releases
 from codegen.schema import Message, SchemaError, load
+lazy from pykraft.protocol.codec import compiler
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 PROTOCOL: Final = Path("pykraft/protocol")
@@ -56,8 +55,6 @@ def show(name: str, version: int) -> str:
     `name` is the schema's or the class's name. Examples of the code that handles consecutive array elements of equal
     layout in bulk follow at the end.
     """
-    from pykraft.protocol.codec import compiler
-
     for message in load_all(ROOT):
         if name in (message.name, message.class_name):
             directory = "records" if message.is_record else "messages"

@@ -5,8 +5,6 @@ Names, types and versions are kept, and the documentation is dropped. Missing ja
 contribute only their version ranges.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -4,8 +4,6 @@ The first schema takes precedence, and the second adds the versions above and be
 both define must have the same wire layout in both.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Writes the typed module of one message or record."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 
@@ -45,9 +43,6 @@ def module_text(message: Message) -> str:
         (
             BANNER.format(source=f"schemas/{directory}/{message.name}.json") + f'"""{_summary(message)}"""',
             "",
-            "from __future__ import annotations",
-            "",
-            *(["from typing import TYPE_CHECKING", ""] if _response_class(message) else []),
             *(["import msgspec", ""] if "msgspec.field" in code else []),
             *_imports(message, code, set(bases.values())),
             "",
@@ -98,7 +93,7 @@ def _imports(message: Message, code: str, bases: set[str]) -> Iterator[str]:
         yield f"from pykraft.protocol.uuids import {', '.join(uuid)}"
     if response:
         module = f"pykraft.protocol.messages.{module_name(message).removesuffix('request')}response"
-        yield f"\nif TYPE_CHECKING:\n    from {module} import {response}"
+        yield f"lazy from {module} import {response}"
 
 
 def _uses_uuid(message: Message) -> bool:

@@ -1,7 +1,5 @@
 """Converts the names in Kafka's schemas to Python names and JSON keys."""
 
-from __future__ import annotations
-
 import keyword
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Writes the tables from which `pykraft.protocol.api` finds requests, responses and records."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 
@@ -17,8 +15,6 @@ def releases_module_text(releases: Mapping[str, Release]) -> str:
     records = {name: {key: f"{tuple(found)}" for key, found in has.records.items()} for name, has in releases.items()}
     lines = [
         BANNER.format(source="schemas/releases.json") + '"""The APIs and metadata records of each release."""',
-        "",
-        "from __future__ import annotations",
         "",
         "from typing import Final",
         "",
@@ -69,8 +65,6 @@ def _lines(messages: list[Message]) -> Iterator[str]:
     responses = {message.api_key: message for message in messages if message.type == "response"}
     records = sorted((message for message in messages if message.is_record), key=_key)
     yield BANNER.format(source="schemas/") + '"""The API keys and record types, and where their classes are."""'
-    yield ""
-    yield "from __future__ import annotations"
     yield ""
     yield "import enum"
     yield "from typing import Final"

@@ -1,7 +1,5 @@
 """`schemas/releases.json`: which APIs and records each release of Kafka has, in which versions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

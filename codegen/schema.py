@@ -1,7 +1,5 @@
 """The model of a message schema, and a strict parser that rejects anything unknown and names the file and key."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Writes a schema model as JSON, with a fixed key order and one field per line, and omits default values."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

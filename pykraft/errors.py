@@ -1,7 +1,5 @@
 """The base class of expected errors, and helpers for exception groups and for optional packages."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 

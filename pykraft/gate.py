@@ -5,8 +5,6 @@ operations. An interceptor can observe a message, delay it, change it or its res
 response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from functools import partial

@@ -4,8 +4,6 @@ A frame is a length (int32, big-endian) and that many bytes: a request or a resp
 and writes them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

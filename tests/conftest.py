@@ -1,7 +1,5 @@
 """pytest setup for all tests: tiers such as `fast` and `kafka`, their order and timeouts, and real Kafka fixtures."""
 
-from __future__ import annotations
-
 import gc
 import json
 import signal
@@ -10,10 +8,10 @@ from collections.abc import Generator, Iterator
 from contextlib import nullcontext
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import HealthCheck, settings
+lazy import trio
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
@@ -25,11 +23,7 @@ from tests.support.profile import FIRST_SEED, NIGHTLY, seed_id
 from tests.support.recording import NIGHTLY_REASON, Recorder, skip_reason
 from tests.support.sampling import outside_the_sample
 from tests.support.timeouts import timeouts_of
-
-if TYPE_CHECKING:
-    import trio
-
-    from pykraft.server.node import Node
+lazy from pykraft.server.node import Node
 
 TIERS = ("fast", "integration", "oracle", "kafka")
 RUN_ORDER = ("fast", "integration", "kafka", "oracle")

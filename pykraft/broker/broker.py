@@ -4,9 +4,8 @@ Simulated brokers need no JVM, and hundreds of them run in one thread. Each send
 release sends. They work with pykraft and with Apache Kafka's controller.
 """
 
-from __future__ import annotations
-
 import threading
+from annotationlib import Format, get_annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -63,7 +62,7 @@ def _fields_in_state[T](cls: type[T]) -> type[T]:
     def store(broker: SimulatedBroker, value: object, name: str) -> None:
         setattr(broker._state, name, value)  # noqa: SLF001 - hidden from users, not from this module
 
-    for name in cls.__annotations__:
+    for name in get_annotations(cls, format=Format.STRING):
         if not name.startswith("_"):
             setattr(cls, name, property(attrgetter(f"_state.{name}"), partial(store, name=name), doc=""))
     return cls

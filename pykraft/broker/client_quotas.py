@@ -4,8 +4,6 @@ A client that exceeds a quota gets its response at once, with a throttle time, a
 long (KIP-219). Sources: ClientQuotaManager.scala, ClientRequestQuotaManager.scala.
 """
 
-from __future__ import annotations
-
 import math
 import types
 from collections.abc import Coroutine, Generator

@@ -1,7 +1,5 @@
 """The part of an in-memory broker that serves clients: assembles replicas, replication and the handlers in `apis`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Final

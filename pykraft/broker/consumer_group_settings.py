@@ -1,7 +1,5 @@
 """The settings of consumer groups, and their checks. Source: GroupCoordinatorConfig.java."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Final, NamedTuple

@@ -1,10 +1,10 @@
 """The objects that client API handlers use: a broker's services and a request's context."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - reading the annotations would run the lazy imports
 
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 import trio
 
@@ -28,9 +28,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.request_header import RequestHeaderData
-
-if TYPE_CHECKING:
-    from pykraft.security.login import SaslServerAuthenticator
+lazy from pykraft.security.login import SaslServerAuthenticator
 
 
 class BrokerServices:

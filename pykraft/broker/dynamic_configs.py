@@ -6,8 +6,6 @@ consistent with other settings.
 Sources: DynamicBrokerConfig.scala, and the validators of KafkaConfig's definitions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final
 

@@ -1,15 +1,13 @@
 """A broker's listeners as data: their addresses and protocols, and the one that other brokers use; no IO."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - reading the annotations would run the lazy imports
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from pykraft.config.listeners import SecurityProtocol
-
-if TYPE_CHECKING:
-    from pykraft.security.client import ClientSecurity
+lazy from pykraft.security.client import ClientSecurity
 
 NODE_LISTENER: Final = "PYKRAFT_BROKERS"
 """The name of the loopback listener that a test cluster adds if its settings specify no inter-broker listener."""

@@ -1,7 +1,5 @@
 """The current leaders that Produce and Fetch responses name, so that clients need no Metadata request (KIP-951)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.broker.context import ClientContext

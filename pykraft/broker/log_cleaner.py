@@ -3,8 +3,6 @@
 Sources: LogManager.scala, LogCleaner.scala.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import Final

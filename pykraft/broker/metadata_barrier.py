@@ -4,8 +4,6 @@ Kafka does not wait, so tests that describe a topic right after creating it fail
 behaviour that is impossible with Kafka, whose response can also arrive after all brokers have the change.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The names by which users select a broker's mode: `kraft`, or `zk` or `zookeeper` for ZooKeeper mode."""
 
-from __future__ import annotations
-
 from typing import Final, Literal, get_args
 
 BrokerMode = Literal["kraft", "zk", "zookeeper"]

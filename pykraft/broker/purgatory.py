@@ -4,8 +4,6 @@ Most waits end within a millisecond. Creating and cancelling a timer for each wo
 work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A rate over the latest time windows, as Kafka's quotas measure it; no IO. Sources: SampledStat.java, Rate.java."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 

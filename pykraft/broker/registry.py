@@ -3,8 +3,6 @@
 A handler's module is imported on demand, for example `pykraft.broker.apis.produce` at the first Produce request.
 """
 
-from __future__ import annotations
-
 import pkgutil
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache

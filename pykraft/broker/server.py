@@ -1,7 +1,5 @@
 """Assembles an in-memory broker from its components, and runs its incarnations."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress

@@ -1,7 +1,5 @@
 """The Kafka settings of a broker that serves clients: each is obeyed, accepted with a warning, or refused."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """A stream over a connected socket that needs fewer turns of the event loop than trio's, for the brokers' traffic."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from typing import Final

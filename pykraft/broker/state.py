@@ -1,7 +1,5 @@
 """The settings and state of an in-memory broker: plain data that its parts share, and that tests read and change."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence

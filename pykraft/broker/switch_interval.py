@@ -1,7 +1,5 @@
 """Shortens Python's thread switch interval while brokers run in a thread, and restores it afterwards."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Iterator

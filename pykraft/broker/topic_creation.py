@@ -1,7 +1,5 @@
 """Automatic topic creation, for Metadata and FindCoordinator. Source: AutoTopicCreationManager.scala."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 from functools import partial

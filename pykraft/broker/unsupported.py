@@ -5,8 +5,6 @@ requests get UNSUPPORTED_VERSION, as they do from a Kafka without down-conversio
 groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A signal that tasks wait for instead of polling."""
 
-from __future__ import annotations
-
 import trio
 
 

@@ -16,8 +16,6 @@ successful write, or if the same amount of input has caused no write at an earli
 This module does no IO.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Attributes a problem found in a chaos run to the injected fault that most likely caused it. Does no IO."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields

@@ -1,7 +1,5 @@
 """Gives each kind of finding one of three results: passed, failed, or not checked; no IO."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Literal
 

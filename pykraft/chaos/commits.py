@@ -4,8 +4,6 @@ Commits show that a group makes progress, but fetches do not. A client may fetch
 application has died, and consumers may share a client id.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Tracks the records delivered to consumers, their fetch positions, and their groups' commits. Does no IO."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The raw observations of a chaos run, before they are grouped into findings and attributed to faults."""
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple, get_args
 
 from pykraft.chaos.harms import DISTURBANCE, Harm

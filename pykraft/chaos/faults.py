@@ -5,8 +5,6 @@ manual all take its name, options and description from that class. `pykraft.test
 faults out.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 import re

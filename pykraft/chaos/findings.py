@@ -1,7 +1,5 @@
 """Turns evidence into findings: groups it, and names the fault that led to it; no IO."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final

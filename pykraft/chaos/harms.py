@@ -1,7 +1,5 @@
 """The types with which a fault declares how it impairs brokers, how it can harm clients, and why it had no effect."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Flag, StrEnum, auto

@@ -1,7 +1,5 @@
 """The data from which the verdict on a chaos run is computed. It can be pickled, but its format is internal."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field

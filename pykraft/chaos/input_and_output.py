@@ -1,7 +1,5 @@
 """The input records that a chaos run wrote for the application, and the output that it read back."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field

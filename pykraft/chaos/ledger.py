@@ -1,7 +1,5 @@
 """Holds the data that a chaos run records about clients and partitions. It needs no clock and no broker."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections import Counter, defaultdict

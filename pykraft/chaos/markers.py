@@ -1,7 +1,5 @@
 """Uses a partition's transaction markers to tell committed records from aborted ones; no IO."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable

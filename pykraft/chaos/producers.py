@@ -13,8 +13,6 @@ If every input record has reached the application's output, the first and third 
 application also writes batches that carry no input record's id, such as heartbeats.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterator
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ A replica that stayed out of sync although it could have caught up gets a `hold_
 would catch up at once, because the test cluster's partitions are empty.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Records the completed requests of a chaos run, and the leaders' logs, in the run's `Ledger`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -6,8 +6,6 @@ An output record is matched to its input by the input's unique id (token). If it
 last 10 seconds is accepted as the explanation. This module does no IO.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -11,8 +11,6 @@ If a topic's records are otherwise unique, a record that the application sends a
 retry. Records that are repeated on purpose, such as heartbeats, are distinguished by their timestamps.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The report of a chaos run, and its rendering as text and as JUnit XML. Does no IO."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final

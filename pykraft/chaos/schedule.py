@@ -1,7 +1,5 @@
 """Schedules of timed faults: their types, their TOML format, and the loading of built-in schedules."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -9,8 +9,6 @@ Some steps have an alternative fault for applications that use transactions. The
 so they do not affect the schedule that a seed gives other applications.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import cycle

@@ -1,7 +1,5 @@
 """Measures the progress of the application under test by comparing its input and its output; no IO."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence

@@ -8,8 +8,6 @@ Requests are withheld only if the application has a single instance, and this ta
 kill that depends on a successful commit first waits up to 8 seconds for other faults to end.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass

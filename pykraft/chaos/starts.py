@@ -5,8 +5,6 @@ offset. A framework that only queries the watermarks sends the same requests, bu
 This module does no IO.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Creates tokens, the unique ids in a chaos run's input records, and finds them in the application's output; no IO."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence

@@ -6,8 +6,6 @@ also identified by partition and timestamp, and are compared by their counts. Tr
 their transaction has committed.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ explanations are defined in the order in which they are tried. Requests do not s
 so in that case the evidence lists nearby restarts and rebalances instead of a cause.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final

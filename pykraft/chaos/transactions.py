@@ -1,7 +1,5 @@
 """Tracks the open transactions of producers, and the consumer offsets that they would commit; no IO."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The verdict on a chaos run, as a pure function of its history."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Keeps what producers have sent to a partition, and a copy of what the partition holds; no IO."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator

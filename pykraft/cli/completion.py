@@ -1,10 +1,10 @@
 """`pykraft --print-completion SHELL`: a script with which a shell completes commands, options and paths."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator
 from pathlib import Path
+
+lazy import shtab
 
 from pykraft.cli.log.common import log_path
 from pykraft.cli.shared.common import Parser
@@ -14,8 +14,6 @@ from pykraft.errors import require_extra
 def completion_script(parser: argparse.ArgumentParser, shell: str) -> str:
     """Return the script for a shell, given a parser with all commands. Raises MissingExtraError without shtab."""
     require_extra("shtab", "completion", "--print-completion")
-    import shtab
-
     load_all(parser)
     for command in (parser, *subparsers(parser)):
         for argument in command._actions:

@@ -1,7 +1,5 @@
 """`pykraft faults`: a client of a running controller's control interface."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`pykraft lab`: local Apache Kafka clusters, and an end-to-end migration with checks."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

@@ -11,8 +11,6 @@ Users keep that jar across upgrades, so this module's name and the following int
   the name of the matching Kafka logger.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os

@@ -1,7 +1,5 @@
 """`pykraft outgrow`: hands a running cluster over to other controllers, and prints the next step."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from typing import Final

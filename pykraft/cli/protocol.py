@@ -3,8 +3,6 @@
 Each JSON line on stdin produces one JSON line on stdout.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """`pykraft record`: a proxy in front of any controllers that records requests and responses in a journal."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """`pykraft scenario`: reproduces known migration failures."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import logging

@@ -1,7 +1,5 @@
 """`pykraft simulate`: quorums of controllers under faults, on a virtual clock."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from typing import Final

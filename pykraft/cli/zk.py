@@ -1,7 +1,5 @@
 """`pykraft zk dump` and `pykraft zk diff`: the contents of ZooKeeper, and how they differ from the metadata log."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: NodeApiVersions.java, NetworkClient.java.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Self
 

@@ -4,11 +4,9 @@ Source: AclApis.scala (Kafka 3.9). Only a node without an authorizer responds wi
 needs no right.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -18,9 +16,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
 from pykraft.protocol.messages.describe_acls_response import DescribeAclsResponseData
 from pykraft.zookeeper.znodes import BrokerRegistration
-
-if TYPE_CHECKING:
-    from pykraft.security.client import ClientSecurity
+lazy from pykraft.security.client import ClientSecurity
 
 TIMEOUT_S: Final = 5.0
 CONCURRENT_QUERIES_MAX: Final = 50

@@ -1,7 +1,5 @@
 """A client of the HTTP control interface that `pykraft controller --control` serves."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from typing import Any, Final

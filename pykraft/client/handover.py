@@ -3,8 +3,6 @@
 The new controllers join as observers, catch up and become voters one by one; then the old voters are removed (KIP-853).
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Distinguishes a quorum's real leader from a deposed one that has not resigned yet, as in a network partition."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

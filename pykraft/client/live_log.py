@@ -4,8 +4,6 @@ The leader is found with Fetch, as observers find it, so ClusterAction is the on
 request is in flight at a time, with a pause after each.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -6,8 +6,6 @@ it as an observer. The response includes uncommitted records, which are dropped 
 Source: KafkaRaftClient.tryCompleteFetchRequest, LeaderState.updateReplicaState, ReplicatedLog.validateOffsetAndEpoch.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ The request builders and response readers do no IO. `fetch` and `save_snapshot` 
 (replica id −1), which the leader does not track. `LogReader` builds an image from them, and `LogCopy` a directory.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -4,13 +4,11 @@ Works with Apache Kafka's controllers and with pykraft: each request has the new
 A SASL_PLAINTEXT listener responds to ApiVersions without authentication, too.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
@@ -28,9 +26,7 @@ from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseD
 from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochResponseData
 from pykraft.security.settings import HandshakeError
 from pykraft.transport import Connection, FrameError, open_stream
-
-if TYPE_CHECKING:
-    from pykraft.security.client import ClientSecurity
+lazy from pykraft.security.client import ClientSecurity
 
 CLIENT_ID: Final = "pykraft"
 API_VERSIONS_VERSION: Final = 3

@@ -1,7 +1,5 @@
 """Keeps an unresponsive node from stalling a command: tries other addresses meanwhile, and logs long waits."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Source for the znodes and their conversion: core kafka.zk.ZkMigrationClient and kafka.zk.migration.* (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple

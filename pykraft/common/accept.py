@@ -1,7 +1,5 @@
 """Accepts connections without using up the process's file descriptors."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Network addresses written as HOST:PORT."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from typing import Final, NamedTuple, Self
 

@@ -1,7 +1,5 @@
 """Runs async code from synchronous code, even inside a trio task or in a test that has frozen the clock."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import CancelledError, Future

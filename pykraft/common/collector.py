@@ -3,8 +3,6 @@
 This happens only in pykraft's own processes. In a user's process nothing is frozen, since its cycles would leak.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

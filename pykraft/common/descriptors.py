@@ -1,7 +1,5 @@
 """Increases the limit on open file descriptors (`ulimit -n`), and detects when few descriptors are left."""
 
-from __future__ import annotations
-
 import os
 import resource
 import sys

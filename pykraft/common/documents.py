@@ -4,8 +4,6 @@ Python's parsers recurse once for each level of nesting, and need quadratic time
 document within the limits can be parsed, compared and printed without any of these problems.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 import unicodedata

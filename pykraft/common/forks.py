@@ -3,8 +3,6 @@
 A child's copy would keep the port and the connections of a killed broker open.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from typing import Final, Protocol

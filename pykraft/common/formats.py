@@ -1,7 +1,5 @@
 """Versions of the formats that pykraft itself defines. docs/stability.md says what is promised for them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.errors import PykraftError

@@ -1,7 +1,5 @@
 """Detects operating systems and patched test processes in which pykraft cannot run, and suggests a workaround."""
 
-from __future__ import annotations
-
 import os
 import select
 import sys
@@ -43,6 +41,13 @@ def require_host() -> None:
         raise error from None
 
 
+def require_importable() -> None:
+    """Raise UnsupportedHostError where the nodes' imports would fail with an error that does not name the cause."""
+    require_posix()
+    if not _can_poll():
+        require_host()
+
+
 def host_error() -> UnsupportedHostError | None:
     """Return an error if a loaded library prevents pykraft's nodes from running in this process, else None."""
     if (cause := _obstacle()) is None:
@@ -53,10 +58,14 @@ def host_error() -> UnsupportedHostError | None:
     )
 
 
+def _can_poll() -> bool:
+    return hasattr(select, "epoll") or hasattr(select, "kqueue")
+
+
 def _obstacle() -> str | None:
     if type(os).__module__.startswith("pyfakefs"):  # It replaces this module's `os`, too.
         return "pyfakefs has replaced the file system"
-    can_poll = hasattr(select, "epoll") or hasattr(select, "kqueue")
+    can_poll = _can_poll()
     if (monkey := sys.modules.get("gevent.monkey")) and (monkey.is_module_patched("threading") or not can_poll):
         return "gevent has patched threads and sockets"
     return None if can_poll else "a library such as eventlet has patched the module select"

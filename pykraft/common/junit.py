@@ -1,7 +1,5 @@
 """What the JUnit XML of chaos runs and of the conformance suites has in common."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from xml.etree import ElementTree as ET

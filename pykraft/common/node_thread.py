@@ -1,7 +1,5 @@
 """Runs a node's event loop in a thread of the test process, and lets other threads call into that loop."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

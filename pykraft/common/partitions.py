@@ -1,7 +1,5 @@
 """Groups partitions by topic, as Kafka's messages and records list them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

@@ -4,8 +4,6 @@ The methods of `Path` with the same names return False for every error. A file i
 search would then count as missing, and a configuration or a replica would be left out without a word.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from pathlib import Path

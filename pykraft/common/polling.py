@@ -1,7 +1,5 @@
 """Polls a condition until a deadline, in a thread or in trio."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Awaitable, Callable

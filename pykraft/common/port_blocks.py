@@ -5,8 +5,6 @@ to nobody. Among pykraft's processes, a block of ports belongs to the one that h
 That leaves the TCP ports untouched: a stopped node refuses connections, and a Kafka node can bind a chosen port.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import socket

@@ -5,8 +5,6 @@ it binds only the address that Java prefers. pykraft binds each address that the
 it whichever address the client prefers.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import sys

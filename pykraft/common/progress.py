@@ -1,10 +1,10 @@
 """A progress bar for work that takes long."""
 
-from __future__ import annotations
-
 import math
 import sys
 from typing import Any, Final, Self
+
+lazy from tqdm import tqdm
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line, unguarded
@@ -35,8 +35,6 @@ class Bar:
             self._meter.total = total
             self._meter.update(done - self._meter.n)
         elif real_time.monotonic() >= self._due_s:
-            from tqdm import tqdm  # The import would slow down the start of every controller and command.
-
             layout = "{l_bar}{bar}| {remaining} left"
             stream = unguarded(sys.stderr)
             self._meter = tqdm(desc=self._label, total=total, initial=done, file=stream, bar_format=layout, leave=False)

@@ -4,8 +4,6 @@ The nodes share their process with tests that use freezegun, time-machine or a p
 Kafka in another process. The functions have the names and the meaning of those of `time`.
 """
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Finds the word that a user probably meant, for the "did you mean" of an error message."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from difflib import get_close_matches

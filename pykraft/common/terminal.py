@@ -5,8 +5,6 @@ clipboard. Output to pipes is escaped too, since it usually ends up on a termina
 as `\u001b`, so JSON output still parses to the same values.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

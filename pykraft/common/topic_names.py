@@ -3,8 +3,6 @@
 Source: clients/src/main/java/org/apache/kafka/common/internals/Topic.java.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds and reads the files that users save: any common encoding, either kind of line end, and a limit on the size."""
 
-from __future__ import annotations
-
 import codecs
 import gzip
 import io

@@ -1,7 +1,5 @@
 """Writes counts and lists for messages, such as `3 topics` and `a, b and 7 more`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Writes output files so that an error names the file and leaves no partial file behind."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

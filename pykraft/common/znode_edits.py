@@ -1,7 +1,5 @@
 """Validates the znode paths and data that a test writes, for both a real ZooKeeper and the in-memory one."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.common.java.znode_paths import is_znode_path

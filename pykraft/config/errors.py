@@ -1,7 +1,5 @@
 """The errors of reading a configuration."""
 
-from __future__ import annotations
-
 from pykraft.errors import PykraftError
 
 

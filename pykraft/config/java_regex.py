@@ -3,8 +3,6 @@
 Source: the documentation of java.util.regex.Pattern and Matcher.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import unicodedata

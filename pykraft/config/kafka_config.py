@@ -3,8 +3,6 @@
 Source: AbstractConfig.java, ConfigDef.parseType, KafkaConfig.scala.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

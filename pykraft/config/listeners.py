@@ -4,8 +4,6 @@ Each function takes the text of a setting and raises ConfigError, to which `Kafk
 Source: SocketServerConfigs.listenerListToEndPoints, QuorumConfig, Utils.getHost, Csv.parseCsvMap.
 """
 
-from __future__ import annotations
-
 import re
 from enum import IntEnum
 from typing import Final, NamedTuple

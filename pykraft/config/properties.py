@@ -1,7 +1,5 @@
 """A Java properties file: parsed as java.util.Properties.load parses it, and edited without changing other bytes."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, MutableMapping

@@ -6,8 +6,6 @@ as unknown instead, so that the placeholder's text is never used as a password o
 Source: AbstractConfig.resolveConfigVariables, ConfigTransformer, and the classes in clients/.../common/config/provider.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Turns the Python value of a setting into the text that Kafka reads."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from numbers import Number

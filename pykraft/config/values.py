@@ -3,8 +3,6 @@
 Source: clients/src/main/java/org/apache/kafka/common/config/ConfigDef.java.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from enum import IntEnum

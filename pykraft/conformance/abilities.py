@@ -1,7 +1,5 @@
 """Summarizes the results of cases as abilities of the target, such as registering a broker."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

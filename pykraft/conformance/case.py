@@ -1,7 +1,5 @@
 """Test cases, their groups, and the checks that cases use."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """The test cases for controllers and brokers. The endpoint suite's cases are not included."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pykraft.conformance import broker, controller, zk_broker

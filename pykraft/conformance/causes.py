@@ -4,8 +4,6 @@ Cases share a cause if the same acknowledged change is missing from the log, or 
 set-up.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

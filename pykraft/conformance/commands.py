@@ -1,7 +1,5 @@
 """Builds the command line that runs a single conformance case, for readers who have no report yet."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pykraft.conformance.case import Case, Level, Option

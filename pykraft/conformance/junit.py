@@ -1,7 +1,5 @@
 """Writes a report as JUnit XML, for CI systems."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from xml.etree import ElementTree as ET
 

@@ -4,8 +4,6 @@ A file has one case id per line, with an optional note after #. Apache Kafka's f
 --rewrite-known has written also names the cases that ran, so that a run notices if the target no longer has their APIs.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Several reports as one table, with a row for each case and a column for each report."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple

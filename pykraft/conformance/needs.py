@@ -1,7 +1,5 @@
 """The APIs and versions that a case needs of its target."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple, Self

@@ -1,7 +1,5 @@
 """Sends the recorded requests of a case again, with the same timing, and compares the responses."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress

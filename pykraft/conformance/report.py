@@ -1,7 +1,5 @@
 """The results of a run. Other programs read the JSON: no field ever changes its meaning, and new ones may be added."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """The comparisons behind a case's verdict, as report rows with a field, an expected value and an actual value."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet

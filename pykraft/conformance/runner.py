@@ -1,7 +1,5 @@
 """Runs the selected cases one after the other and returns their results."""
 
-from __future__ import annotations
-
 import math
 import shlex
 import traceback

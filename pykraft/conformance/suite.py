@@ -1,7 +1,5 @@
 """Runs the suite against a target, prints the results and writes the reports."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Sequence

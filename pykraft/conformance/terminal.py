@@ -1,7 +1,5 @@
 """Formats a conformance run for the terminal: progress, failure causes, abilities, results and a summary."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Decodes the requests and responses of a case for display."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple

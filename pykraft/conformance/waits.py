@@ -1,7 +1,5 @@
 """Names what a run waits for, so that its progress can show it. Tasks and threads may wait at the same time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Connections to the target. Their bytes are recorded, so that a failure can show the requests and responses."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Lets threads wait for a condition that other threads make true."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Callable

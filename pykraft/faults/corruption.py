@@ -1,7 +1,5 @@
 """Damage to the record batches in the response to a Fetch."""
 
-from __future__ import annotations
-
 import struct
 from enum import Enum
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Rules that crash the controller at a step of its work, as if its process were killed."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from enum import Enum

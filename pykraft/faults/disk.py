@@ -1,7 +1,5 @@
 """Fault rules that delay or fail the metadata log's disk operations."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Awaitable, Callable

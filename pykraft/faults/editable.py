@@ -1,7 +1,5 @@
 """Lets a rule's function assign to every field of a message, also within the frozen structs of tagged fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final

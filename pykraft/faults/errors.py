@@ -1,7 +1,5 @@
 """Exceptions and validation helpers for fault rules and for other arguments of the test API."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from typing import Final

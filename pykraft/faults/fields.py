@@ -1,7 +1,5 @@
 """Message fields given as a dict or a TOML table, to match requests or to change messages."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Assembles the interceptors that apply fault rules to one controller."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
 from typing import Any

@@ -4,8 +4,6 @@ Sources: the response classes in clients/.../requests, KafkaApis.scala, Controll
 generated requests of tests/wire check that every error of a real broker is listed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

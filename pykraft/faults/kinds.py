@@ -4,8 +4,6 @@ Each kind is a method of a test's handle, with the same name and options: `c.on(
 `api = "Fetch"` and `delay_s = 1.5`.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Pauses the migration driver at chosen states, so that a test can step through a migration."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final

@@ -4,8 +4,6 @@ Arguments are examined only after a call has failed, so these checks do not reje
 has passed through the user's own code, such as a callback or the method of a subclass, is never replaced.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import sys
@@ -14,7 +12,7 @@ from annotationlib import Format
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import wraps
 from inspect import Parameter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar, cast  # noqa: TID251
 
 import trio
 

@@ -1,7 +1,5 @@
 """Options that several kinds of rules have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum

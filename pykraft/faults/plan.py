@@ -1,7 +1,5 @@
 """Fault plans: rules in a TOML file, with the same options as in Python."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Fault injection for the requests that controllers and in-memory brokers receive, and that controllers send."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import logging

@@ -3,8 +3,6 @@
 Rules for requests, for ZooKeeper operations and for disk operations share these classes.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

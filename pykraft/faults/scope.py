@@ -1,7 +1,5 @@
 """Filters the requests that cluster-wide fault rules and waits see, so that a quorum looks like one controller."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Selects requests by the topic or the partition that they concern, whatever their API calls these fields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

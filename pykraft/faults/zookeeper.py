@@ -1,7 +1,5 @@
 """Fault rules for the migration's requests to ZooKeeper."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase

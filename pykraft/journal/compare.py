@@ -3,8 +3,6 @@
 It ignores UUIDs, record batches, the frames nested in Envelopes, secrets, and the fields that match `VARYING`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ The format is described in docs/journal.md. A request and its response have a li
 response is recorded too.
 """
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import os

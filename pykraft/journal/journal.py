@@ -1,7 +1,5 @@
 """Records a node's requests and responses: the latest in memory, and optionally all of them in a file."""
 
-from __future__ import annotations
-
 import copy
 import re
 import threading

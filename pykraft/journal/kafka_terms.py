@@ -3,8 +3,6 @@
 A sender can put any text into any field. So a text stays only if both its field and its value are listed here.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Labels the peer of each request in a journal as a broker, a controller or a client."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ The other controller generates its own cluster id, broker epochs and topic ids, 
 later requests. A Fetch continues from the broker's position in the other controller's log, and does not wait.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Collection
 from types import TracebackType

@@ -1,7 +1,5 @@
 """A request and its response, as tests, fault rules and journals see them. Frames are decoded on first use."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from functools import cached_property
 from typing import Any, Final, Generic, TypeVar, cast

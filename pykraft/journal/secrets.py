@@ -5,8 +5,6 @@ Undecodable data that could hold a secret is blanked entirely. Records produced 
 cluster` are kept, except records fetched from Kafka's internal topics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any, Final

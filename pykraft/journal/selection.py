@@ -1,7 +1,5 @@
 """Selects requests of a journal by API, broker, error and time."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Counts the requests of a journal, with their errors and latencies, by sender and API."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field

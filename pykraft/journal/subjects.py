@@ -1,7 +1,5 @@
 """Names what a request is about: its topics, partitions, groups, brokers, users or features."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final

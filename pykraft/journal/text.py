@@ -1,7 +1,5 @@
 """Formats a journal's requests as lines of text and as JSON."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

@@ -3,8 +3,6 @@
 `java/AdminShell.java` defines the operations and their JSON format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple, Self

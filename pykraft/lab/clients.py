@@ -1,7 +1,5 @@
 """A producer and a consumer that keep working while the cluster changes, and account for every message."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Mapping

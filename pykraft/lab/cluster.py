@@ -1,7 +1,5 @@
 """`Lab` starts a cluster of real processes: ZooKeeper, brokers in both modes, and both controller implementations."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The server.properties of a lab's brokers and controllers, and the zoo.cfg of its ZooKeeper."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path

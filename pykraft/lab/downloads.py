@@ -1,7 +1,5 @@
 """Finds the unpacked Kafka downloads that `$PYKRAFT_KAFKA_HOME` names. Their jars are used in place, without Maven."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

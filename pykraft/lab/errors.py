@@ -1,7 +1,5 @@
 """The lab's error, which names the process and quotes the end of its log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pykraft.errors import PykraftError

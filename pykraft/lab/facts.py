@@ -5,8 +5,6 @@ do not, the path says what differs. This module shares no code with the controll
 kazoo, and the log as Kafka's own dump tool prints it.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping

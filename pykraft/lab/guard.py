@@ -4,8 +4,6 @@ This file also runs as a script in an interpreter of its own, so it imports only
 identified by its pid and its start time, so that the next owner of a pid is never killed.
 """
 
-from __future__ import annotations
-
 import atexit
 import logging
 import os

@@ -5,8 +5,6 @@ has a directory with `libs/`, the classes compiled from `pykraft/lab/java/`, the
 archive of `pykraft.lab.prepare`. The jars of a download in `$PYKRAFT_KAFKA_HOME` take precedence and stay in place.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

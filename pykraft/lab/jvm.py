@@ -1,7 +1,5 @@
 """Command lines of the small JVMs that run Kafka, ZooKeeper and their tools."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Run as `python -m pykraft.lab.librdkafka SETTINGS`; settings, input and output a
 line also lists the partitions with acknowledged but unreceived messages, with librdkafka's statistics.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 import sys

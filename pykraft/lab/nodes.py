@@ -1,7 +1,5 @@
 """The nodes of a lab: a process, the port that it serves, and how to tell that it is ready."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Free ports on the loopback address for the processes of a lab."""
 
-from __future__ import annotations
-
 import socket
 
 from pykraft.common.ports import unused_port

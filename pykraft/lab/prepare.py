@@ -4,8 +4,6 @@ The archive (Java's application class data sharing) saves a third of the work of
 release and kept with the jars.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

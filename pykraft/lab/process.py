@@ -1,7 +1,5 @@
 """Child processes of the lab: start, wait for output, stop, kill and pause. None outlives the lab unless released."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Finds Java and Maven, and names everything that is missing or too old in one error."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

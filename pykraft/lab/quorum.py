@@ -1,7 +1,5 @@
 """A controller quorum of pykraft controllers, Apache Kafka controllers, or both."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Self
 

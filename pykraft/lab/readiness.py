@@ -4,8 +4,6 @@ An open port is not enough. Until a ZooKeeper-mode broker receives its first Upd
 no brokers and no controller. After such a response, librdkafka's admin client times out before it retries.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 from typing import Final, Self

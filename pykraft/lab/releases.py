@@ -3,8 +3,6 @@
 Sources: KafkaConfig.scala (validateValues), MetadataVersion.java and docs/ops.html of each release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

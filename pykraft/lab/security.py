@@ -1,7 +1,5 @@
 """Certificates and credentials for a cluster whose nodes use TLS or SASL among themselves and towards ZooKeeper."""
 
-from __future__ import annotations
-
 import subprocess
 from functools import cached_property
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Records the processes of a lab that is left running in a state file, so that commands can stop and start them."""
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import suppress

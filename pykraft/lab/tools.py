@@ -1,7 +1,5 @@
 """Kafka's own command-line tools, run by their main class."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from collections.abc import Mapping

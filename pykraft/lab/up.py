@@ -1,7 +1,5 @@
 """Starts the ready-made clusters of `pykraft lab up`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from pykraft.lab import jars, releases

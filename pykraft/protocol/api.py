@@ -3,8 +3,6 @@
 A message's module is imported when its class is first asked for.
 """
 
-from __future__ import annotations
-
 import functools
 import importlib
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Kafka's error codes, and the errors the codec itself raises."""
 
-from __future__ import annotations
-
 import enum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The byte range of each field in a request or response."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from pykraft.protocol.api import request_class, response_class, response_header_version

@@ -1,7 +1,5 @@
 """Encodes and decodes requests and responses with their headers. Only `decode_frame` accepts a size prefix."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Final, Generic, NamedTuple, TypeVar, overload

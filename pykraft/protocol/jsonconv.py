@@ -5,8 +5,6 @@ unknown tagged fields. Bytes are base64, uuids are 22 characters, and a `records
 NaN and the infinities are strings, as Jackson prints them.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import math

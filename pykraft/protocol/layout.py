@@ -1,7 +1,5 @@
 """The layout of a generated class, read from its `WIRE` text."""
 
-from __future__ import annotations
-
 import struct
 import sys
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """The base class of generated messages: a struct that decodes and encodes each of its versions."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Generic, Self, TypeVar  # noqa: TID251
 
 from pykraft.protocol.codec import cache
 from pykraft.protocol.codec.cache import Decoder, Encoder, decoders, encoders

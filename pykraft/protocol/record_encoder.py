@@ -1,7 +1,5 @@
 """Encodes metadata records in bulk. It is separate from `record_frame`, which must not import record classes."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Hashable, Iterable
 from copy import copy

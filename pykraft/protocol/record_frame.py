@@ -1,7 +1,5 @@
 """The frame of a metadata record: frame version 1, API key, version, body (`AbstractApiMessageSerde.java`)."""
 
-from __future__ import annotations
-
 import functools
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ Structs of one shape have every field at the same position, so one `struct.Struc
 codec uses this for the arrays of a message, and log readers use it for consecutive metadata records.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The base classes of generated structs, and the text that describes their wire format."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

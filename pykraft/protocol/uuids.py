@@ -1,7 +1,5 @@
 """Kafka's Uuid: 16 bytes, big endian, printed as 22 characters of URL-safe base64 (`Uuid.java`)."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import random

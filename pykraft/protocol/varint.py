@@ -1,7 +1,5 @@
 """Unsigned varints for Kafka's compact lengths, tags and sizes: at most 31 bits, the lowest seven first."""
 
-from __future__ import annotations
-
 import functools
 
 from pykraft.protocol.layout import LENGTH_MAX

@@ -1,7 +1,5 @@
 """Version ranges as Kafka's schemas write them: `3`, `0-4`, `2+`, `none`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

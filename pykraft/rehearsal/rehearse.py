@@ -1,7 +1,5 @@
 """Starts a lab from the files and znodes of a real cluster, and migrates the lab."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import tempfile

@@ -4,8 +4,6 @@ Until the copy, the observation comes from the znodes and the brokers' files. Af
 controller's metadata and file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import cache, partial

@@ -3,8 +3,6 @@
 The real ZooKeeper is only read. No command of the plan runs, and no node or config provider is contacted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the names in an X.509 certificate (RFC 5280), so that a listener needs no extra to compare certificates."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pykraft.security.der import der_values, split_der

@@ -3,8 +3,6 @@
 Source: clients/.../security/authenticator/SaslClientAuthenticator.java, RFC 4616.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """A minimal parser that splits values in ASN.1's Distinguished Encoding Rules (ITU-T X.690)."""
 
-from __future__ import annotations
-
 
 def split_der(data: bytes) -> tuple[bytes, bytes]:
     """Return the content of the first value, and the bytes after that value. Raises ValueError."""

@@ -6,8 +6,6 @@ so errors give a position and never quote a token.
 Source: clients/.../security/JaasConfig.java, sun.security.provider.ConfigFile.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple

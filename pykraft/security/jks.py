@@ -11,8 +11,6 @@ A file is a header, the entries, and a digest of the password and all that prece
 Source: sun.security.provider.JavaKeyStore, sun.security.provider.KeyProtector.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Every step of an authentication blocks, because it may wait for DNS and for the KDC: run the steps in a thread.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 import subprocess
@@ -14,7 +12,10 @@ import weakref
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import lru_cache, partial
+from importlib import import_module
 from typing import Any, Final, NamedTuple
+
+lazy import gssapi
 
 from pykraft.common import real_time
 from pykraft.config.kafka_config import KafkaConfig
@@ -149,8 +150,6 @@ class KerberosClient:
 
     def _begin(self, find_server: Callable[[], ServicePrincipal]) -> tuple[Any, str, bytes]:
         """Return a new security context, the server's principal and the first token."""
-        import gssapi
-
         credentials = self._credentials()
         server = call_gssapi("the server's principal is not valid", _server_name, find_server())
         log.log(self._log_level, "Authenticating as %s to %s", self.principal, server)
@@ -218,7 +217,6 @@ class KerberosClient:
 
         Raises HandshakeError, whose message begins with `failure`.
         """
-        import gssapi
 
         def acquire() -> tuple[Any, int]:
             principal = self._options.principal
@@ -287,7 +285,7 @@ def load_library(source: str) -> None:
     """Import gssapi for the JAAS line or section `source`. Raises SecurityError and MissingExtraError."""
     require_extra("gssapi", "kerberos", f"Kerberos in {source}")
     try:
-        import gssapi  # noqa: F401 - shows whether its shared libraries load
+        import_module("gssapi")  # This shows whether its shared libraries load.
     except ImportError as error:
         raise SecurityError(
             f"the package gssapi cannot be loaded ({error}): install MIT Kerberos (Debian: libgssapi-krb5-2)"
@@ -300,8 +298,6 @@ def _new_memory_cache() -> str:
 
 def _server_name(server: ServicePrincipal) -> Any:
     """Return a server's GSSAPI name as a Kerberos principal, so that the library does not canonicalize its host."""
-    import gssapi
-
     realm = server.realm
     if not realm:
         by_host = gssapi.Name(f"{server.service}@{server.host}", gssapi.NameType.hostbased_service)
@@ -312,8 +308,6 @@ def _server_name(server: ServicePrincipal) -> Any:
 
 def call_gssapi[T](failure: str, function: Callable[..., T], *arguments: object) -> T:
     """Call the library, and turn its errors into a HandshakeError that begins with `failure` and says what to do."""
-    import gssapi
-
     try:
         return function(*arguments)
     except gssapi.exceptions.GSSError as error:

@@ -7,8 +7,6 @@ Source: java.net.InetAddress, sun.security.krb5.PrincipalName, org.apache.zookee
 ….server.auth.SaslServerCallbackHandler (ZooKeeper 3.8).
 """
 
-from __future__ import annotations
-
 import socket
 from ipaddress import ip_address
 

@@ -3,8 +3,6 @@
 Source: clients/.../security/kerberos/KerberosShortNamer.java and KerberosRule.java.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final

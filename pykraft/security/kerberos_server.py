@@ -3,13 +3,13 @@
 Source: clients/.../security/authenticator/{SaslServerAuthenticator,DefaultKafkaPrincipalBuilder}.java.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
+
+lazy import gssapi
 
 from pykraft.security.kerberos import FIRST_CODE, NO_SECURITY_LAYER, call_gssapi, load_library
 from pykraft.security.kerberos_rules import LOCAL_RULES_KEY, is_rule, short_name
@@ -48,7 +48,6 @@ def _service_identity(options: KerberosOptions) -> tuple[Any, str]:
             f'a listener needs its key: give useKeyTab=true keyTab="…" principal="…" in {options.source}'
         )
     load_library(options.source)
-    import gssapi
 
     def acquire() -> Any:
         name = gssapi.Name(options.principal, gssapi.NameType.kerberos_principal)
@@ -70,8 +69,6 @@ class KerberosServer:
     """The server's side of one GSSAPI authentication: checks the ticket, then negotiates to use no security layer."""
 
     def __init__(self, credentials: Any, default_realm: str, rules: Sequence[str]) -> None:
-        import gssapi
-
         self.identity: Identity | None = None
         self._default_realm = default_realm
         self._rules = rules
@@ -87,8 +84,6 @@ class KerberosServer:
             raise LoginError(str(error)) from None
 
     def _check_ticket(self, token: bytes) -> bytes:
-        import gssapi
-
         try:
             proof = self._context.step(token) if token else None
         except gssapi.exceptions.GSSError as error:

@@ -3,8 +3,6 @@
 Source: com.sun.security.auth.module.Krb5LoginModule, clients/.../security/kerberos/KerberosLogin.java.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -3,8 +3,6 @@
 Source: clients/.../security/ssl/DefaultSslEngineFactory.java; sun.security.validator.TrustStoreUtil.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl
@@ -12,16 +10,21 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import NamedTemporaryFile
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+
+lazy from cryptography.exceptions import UnsupportedAlgorithm
+lazy from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+lazy from cryptography.hazmat.primitives.serialization.pkcs12 import (
+    PKCS12Certificate,
+    PKCS12KeyAndCertificates,
+    load_pkcs12,
+)
 
 from pykraft.common.user_files import UserFileError, decode
 from pykraft.errors import require_extra
 from pykraft.security import jks
 from pykraft.security.pem import PemBlock, pem_blocks
 from pykraft.security.settings import SecurityError, SecuritySettings
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.serialization.pkcs12 import PKCS12Certificate, PKCS12KeyAndCertificates
 
 log = logging.getLogger(__name__)
 
@@ -214,9 +217,6 @@ def _jks_keys(settings: SecuritySettings, data: bytes) -> list[OwnKey]:
 
 def _open_pkcs12(settings: SecuritySettings, store: str, data: bytes) -> PKCS12KeyAndCertificates:
     require_extra("cryptography", "tls", f"the PKCS12 file {settings.shown(f'{store}.location')}")
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.serialization.pkcs12 import load_pkcs12
-
     try:
         return load_pkcs12(data, settings.get(f"{store}.password").encode() or None)
     except ValueError, TypeError, UnsupportedAlgorithm:
@@ -231,8 +231,6 @@ def _pkcs12_keys(settings: SecuritySettings, data: bytes) -> list[OwnKey]:
         raise _cannot_open(settings, _KEYS, reason)
     if store.key is None or store.cert is None:
         return []
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
     # The other certificates are in no order, and include the trusted entries.
     others = {each.certificate.subject: each for each in store.additional_certs}
     chain = [store.cert]
@@ -243,8 +241,6 @@ def _pkcs12_keys(settings: SecuritySettings, data: bytes) -> list[OwnKey]:
 
 
 def _der(entry: PKCS12Certificate) -> bytes:
-    from cryptography.hazmat.primitives.serialization import Encoding
-
     return entry.certificate.public_bytes(Encoding.DER)
 
 

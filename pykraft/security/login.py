@@ -3,8 +3,6 @@
 Source: clients/.../security/authenticator/SaslServerAuthenticator.java (KIP-43, KIP-152, KIP-368).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from typing import NamedTuple

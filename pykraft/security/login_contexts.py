@@ -3,8 +3,6 @@
 Source: clients/.../security/JaasContext.java.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -3,12 +3,10 @@
 Source: clients/.../network/{ChannelBuilders,SaslChannelBuilder}.java.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from pykraft.config.kafka_config import listener_prefix
 from pykraft.errors import require_extra
@@ -25,9 +23,10 @@ from pykraft.security.sasl import Credentials, PlainServer, SaslServer
 from pykraft.security.scram import HASHES, ScramServer
 from pykraft.security.settings import SecurityError, SecuritySettings
 from pykraft.security.support import HANDLER, OAUTH_VALIDATORS, PLAIN_HANDLER, Scope, refuse_unsupported
-
-if TYPE_CHECKING:
-    from pykraft.security.provider_keys import ProviderKeys
+lazy from pykraft.security.kerberos_server import kerberos_servers
+lazy from pykraft.security.oauth import BearerServer, TokenValidator
+lazy from pykraft.security.provider_keys import ProviderKeys
+lazy from pykraft.security.unsigned_tokens import UnsignedTokenValidator
 
 log = logging.getLogger(__name__)
 
@@ -97,9 +96,6 @@ class ListenerMechanisms:
             raise SecurityError(f"{settings.shown(HANDLER)} is a Java class, and pykraft cannot run it: set {wanted}")
         refuse_unsupported(settings, Scope.OAUTH)
         require_extra("jwt", "tls", f"{_ENABLED}=OAUTHBEARER")
-        from pykraft.security.oauth import BearerServer, TokenValidator
-        from pykraft.security.provider_keys import ProviderKeys
-
         context = find_context(settings)
         self.provider_keys = ProviderKeys(settings, {} if context is None else context.options(OAUTH_MODULE))
         return partial(BearerServer, TokenValidator(settings, self.provider_keys))
@@ -112,8 +108,6 @@ def _kerberos_servers(settings: SecuritySettings) -> Callable[[], SaslServer]:
             f"GSSAPI is not supported without a Krb5LoginModule: give one in {settings.key('sasl.jaas.config')}, or"
             f" name other mechanisms in {listener_prefix(settings.listener)}{_ENABLED}, whose default is GSSAPI"
         )
-    from pykraft.security.kerberos_server import kerberos_servers
-
     return kerberos_servers(settings)
 
 
@@ -121,8 +115,5 @@ def _unsigned_bearer_servers(settings: SecuritySettings) -> Callable[[], SaslSer
     if settings.is_set(keys := "sasl.oauthbearer.jwks.endpoint.url"):
         raise SecurityError(f"{settings.key(keys)} needs {settings.key(HANDLER)}={OAUTH_VALIDATORS[0]}")
     require_extra("jwt", "tls", f"{_ENABLED}=OAUTHBEARER")
-    from pykraft.security.oauth import BearerServer
-    from pykraft.security.unsigned_tokens import UnsignedTokenValidator
-
     context = find_context(settings)
     return partial(BearerServer, UnsignedTokenValidator({} if context is None else context.options(OAUTH_MODULE)))

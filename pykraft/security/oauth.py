@@ -6,8 +6,6 @@ Source: clients/.../oauthbearer/internals/OAuthBearerSaslServer.java, .../secure
 (KIP-768), jose4j's JwtConsumer, RFC 7628.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

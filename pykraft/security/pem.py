@@ -3,8 +3,6 @@
 Source: DefaultSslEngineFactory.PemParser, RFC 7468.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from typing import Final, NamedTuple
 

@@ -4,19 +4,16 @@ Distinguished names are formatted as by Java's X500Principal.getName.
 Source: clients/.../security/ssl/SslPrincipalMapper.java, .../authenticator/DefaultKafkaPrincipalBuilder.java.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from cryptography.x509 import Name, NameAttribute, load_der_x509_certificate
 
 from pykraft.config.java_regex import JavaRegexError, compile_java, find_all
 from pykraft.security.der import split_der
 from pykraft.security.settings import ANONYMOUS, HandshakeError, SecurityError
-
-if TYPE_CHECKING:
-    from cryptography.x509 import Name, NameAttribute
 
 RULES_KEY: Final = "ssl.principal.mapping.rules"
 
@@ -134,8 +131,6 @@ def principal_of(certificate: bytes | None, rules: list[Rule]) -> str:
     """Return the principal for a client's verified DER certificate, or ANONYMOUS for None. Raises HandshakeError."""
     if certificate is None:
         return ANONYMOUS
-    from cryptography.x509 import load_der_x509_certificate
-
     name = distinguished_name(load_der_x509_certificate(certificate).subject)
     for rule in rules:
         principal = rule(name)
@@ -162,8 +157,6 @@ def _attribute(attribute: NameAttribute[str | bytes]) -> str:
 
 def _encoded_value(attribute: NameAttribute[str | bytes]) -> bytes:
     """Return the DER encoding of an attribute's value, by encoding a name with only that attribute."""
-    from cryptography.x509 import Name
-
     data = Name([attribute]).public_bytes()
     for _ in range(3):  # Name, RelativeDistinguishedName, AttributeTypeAndValue (RFC 5280)
         data = split_der(data)[0]

@@ -3,8 +3,6 @@
 Source: clients/.../oauthbearer/internals/secured/VerificationKeyResolverFactory.java; jose4j's VerificationJwkSelector.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from http.client import HTTPException

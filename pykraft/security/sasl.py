@@ -3,8 +3,6 @@
 Source: clients/.../security/plain/internals/PlainSaslServer.java, RFC 4616.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Generator, Mapping
 from typing import Final, NamedTuple, Protocol

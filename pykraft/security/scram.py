@@ -6,8 +6,6 @@ names are ASCII; the channel binding is not checked.
 Source: clients/.../security/scram/internals/{ScramSaslServer,ScramSaslClient,ScramMessages,ScramFormatter}.java.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -1,7 +1,5 @@
 """Kafka's settings for the security of one listener, or of one client."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

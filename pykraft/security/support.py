@@ -3,8 +3,6 @@
 A setting is checked only where Kafka reads it. For example, `ssl.provider` is ignored for a listener without TLS.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Mapping

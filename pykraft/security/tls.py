@@ -1,7 +1,5 @@
 """TLS handshakes over trio's streams, with error messages that tell an operator how to fix a failure."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Source: clients/.../security/ssl/DefaultSslEngineFactory.java.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import ssl

@@ -3,8 +3,6 @@
 Only the brokers of a test cluster use this. Source: clients/.../oauthbearer/internals/unsecured (KIP-255).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

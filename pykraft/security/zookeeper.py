@@ -4,8 +4,6 @@ Source: core/.../zk/KafkaZkClient.scala, org.apache.zookeeper.common.ClientX509U
 (ZooKeeper 3.8).
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Reports each broker that is registered, unregistered, fenced or unfenced, with an event and a log line."""
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

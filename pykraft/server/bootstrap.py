@@ -6,8 +6,6 @@ Source: metadata/src/main/java/org/apache/kafka/metadata/bootstrap/BootstrapDire
 .../controller/ActivationRecordsGenerator.java.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A node's monotonic clock and wall clock; neither ever goes backwards."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

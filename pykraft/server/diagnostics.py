@@ -5,8 +5,6 @@ these wrappers, which log an exception with its traceback. `Writer` does the sam
 crash that a fault rule injects are not subclasses of `Exception`, so they propagate.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Any

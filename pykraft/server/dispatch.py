@@ -4,8 +4,6 @@ The errors that close a connection follow core/.../network/SocketServer.scala an
 clients/.../requests/RequestContext.java.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Tunes garbage collection and thread switching so that the event loop stays responsive."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

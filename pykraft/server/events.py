@@ -3,8 +3,6 @@
 Each has its own writer thread, so that a slow or stopped reader does not block the controller.
 """
 
-from __future__ import annotations
-
 import logging
 import queue
 import threading

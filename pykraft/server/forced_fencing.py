@@ -1,7 +1,5 @@
 """Fences brokers on behalf of a test."""
 
-from __future__ import annotations
-
 from pykraft.core.controller.fencing import end_session
 from pykraft.faults.errors import FaultError, check_broker_id
 from pykraft.faults.requests import RequestRule, standing_rule

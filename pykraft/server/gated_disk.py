@@ -1,7 +1,5 @@
 """Routes the log's file operations through the fault injection gate, so that a test can delay or fail them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -1,7 +1,5 @@
 """Runs a node with fault rules and a request journal, for both the test API and the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

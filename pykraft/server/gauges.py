@@ -4,18 +4,13 @@ Source: metadata/.../controller/metrics/{QuorumControllerMetrics,ControllerMetad
 raft/.../internals/KafkaRaftMetrics.java.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.raft.roles import Role
 from pykraft.server.quorum.driver import QuorumDriver
-
-if TYPE_CHECKING:
-    from pykraft.server.migration.session import Migration
+lazy from pykraft.server.migration.session import Migration
 
 
 class Gauges:

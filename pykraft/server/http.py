@@ -4,8 +4,6 @@ At the connection limit, a new connection evicts the one that has waited longest
 read a response.
 """
 
-from __future__ import annotations
-
 import hmac
 import logging
 import re

@@ -3,8 +3,6 @@
 Source: metadata/.../image/loader/MetadataLoader.java.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing

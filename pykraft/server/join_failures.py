@@ -1,7 +1,5 @@
 """Reports the brokers that cannot join the cluster, and why. Their own logs often do not say it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Applies Kafka's defaults, instead of those of `pykraft controller`, when Kafka's start script runs the controller."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: metadata/.../controller/QuorumController.java (the deferred write events).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any, Final

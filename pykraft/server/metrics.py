@@ -3,8 +3,6 @@
 Source: core/.../network/RequestChannel.scala; Strimzi's strimzi-kraft.json.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from http import HTTPStatus
 from typing import Final

@@ -1,14 +1,12 @@
 """A controller node: `Node` assembles its parts, and `run_node` runs it on real files and sockets."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 from msgspec.structs import replace
@@ -67,10 +65,8 @@ from pykraft.server.snapshots import Snapshots
 from pykraft.server.storage import Storage
 from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import Writer
-
-if TYPE_CHECKING:
-    from pykraft.server.metrics import Metrics
-    from pykraft.server.migration.session import Migration, ZooKeeperClient, ZooKeeperSession
+lazy from pykraft.server.metrics import Metrics
+lazy from pykraft.server.migration.session import Migration, ZooKeeperClient, ZooKeeperSession, open_session
 
 log = logging.getLogger(__name__)
 
@@ -454,8 +450,6 @@ async def _zookeeper(
     if not config.zookeeper_metadata_migration_enable:
         yield None
         return
-    from pykraft.server.migration.session import open_session  # only a migrating node needs kazoo
-
     async with open_session(config, client, reporting_differences(config, emit)) as session:
         yield session
 
@@ -463,8 +457,6 @@ async def _zookeeper(
 def _metrics(gauges: Gauges, quorum: QuorumDriver) -> Metrics:
     """Create the Prometheus metrics. Raises MissingExtraError without prometheus-client."""
     require_extra("prometheus_client", "metrics", "--metrics")
-    from pykraft.server.metrics import Metrics  # most controllers of tests need none
-
     return Metrics(gauges, quorum)
 
 

@@ -1,7 +1,5 @@
 """Logs a warning and emits an event whenever pykraft avoids a known problem of Kafka's controller."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

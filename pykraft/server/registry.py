@@ -4,8 +4,6 @@ A handler's module is imported on demand, for example `pykraft.server.handlers.c
 request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module

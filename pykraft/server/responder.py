@@ -1,7 +1,5 @@
 """Connects a controller's listener to its handlers, passing each request through the fault injection gate."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial

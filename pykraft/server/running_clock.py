@@ -4,8 +4,6 @@ A test that holds the GIL or stops in a debugger stops all nodes at once. On the
 would have expired by the time they resume.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -5,8 +5,6 @@ slices (pykraft.core.controller.time_slices). Each slice is committed separately
 Losing the leadership fails the remaining slices.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

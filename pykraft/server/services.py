@@ -1,10 +1,10 @@
 """The context and services that API handlers use, provided by a controller or by the replay of a recorded log."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - reading the annotations would run the lazy imports
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -29,9 +29,7 @@ from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterR
 from pykraft.server.join_failures import JoinFailureReporter
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.unsent import UnsentResponses
-
-if TYPE_CHECKING:
-    from pykraft.security.login import SaslServerAuthenticator
+lazy from pykraft.security.login import SaslServerAuthenticator
 
 
 class Operation[T](Protocol):

@@ -1,6 +1,6 @@
 """Where a node listens and keeps its data, and how Kafka's properties determine that."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - reading the annotations would run the lazy imports
 
 import logging
 import os
@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from itertools import combinations
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -23,9 +23,7 @@ from pykraft.core.log.meta_properties import FILE_NAME, read_meta_properties
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_from_text
 from pykraft.security.settings import ANONYMOUS
 from pykraft.server.network.own_connections import OwnConnections
-
-if TYPE_CHECKING:
-    from pykraft.server.migration.session import ZooKeeperClient
+lazy from pykraft.server.migration.session import ZooKeeperClient
 
 DEFAULT_DATA: Final = "./pykraft-data"
 DEFAULT_LISTEN: Final = HostPort("127.0.0.1", 9093)

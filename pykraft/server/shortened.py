@@ -1,7 +1,5 @@
 """Shortens texts that can quote a client's input, before they are logged or sent."""
 
-from __future__ import annotations
-
 
 def shortened(text: str, length_max: int) -> str:
     """Return `text`, with its middle replaced by a count of the omitted characters if it exceeds `length_max`."""

@@ -4,8 +4,6 @@ Source: metadata/src/main/java/org/apache/kafka/image/publisher/SnapshotGenerato
 raft/src/main/java/org/apache/kafka/raft/KafkaRaftClient.java (the cleaner).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import closing

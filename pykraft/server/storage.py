@@ -1,7 +1,5 @@
 """The data directory of a controller: formatted on first start, checked and recovered on every start."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """Limits the memory for responses that their clients have not read yet."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

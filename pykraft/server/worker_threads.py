@@ -1,7 +1,5 @@
 """Worker thread pools for requests, kept apart from trio's default 40 threads so that the log always gets one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

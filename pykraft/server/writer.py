@@ -6,8 +6,6 @@ records, then publishers get the changes, then the responses are sent. One group
 pykraft.server.scheduler decides the order, and which work runs in a worker thread.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

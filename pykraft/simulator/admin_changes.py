@@ -4,8 +4,6 @@ Names come from small sets, so that the same entities are changed, removed and c
 escaping in a znode path.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import Final

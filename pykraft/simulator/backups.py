@@ -7,8 +7,6 @@ resume once the operator has done so, or has restored the newest disks.
 Each log has its own committed records, so the state of `Invariants` is backed up with the disks.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Awaitable, Callable

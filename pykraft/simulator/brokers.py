@@ -1,7 +1,5 @@
 """The brokers and the clients of a simulated migration."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A simulated client that makes random metadata changes during a migration, with admin and broker requests."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 from typing import Final

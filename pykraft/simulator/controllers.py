@@ -1,7 +1,5 @@
 """A simulated migrating controller: the real server code on top of a simulated Raft voter."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractAsyncContextManager

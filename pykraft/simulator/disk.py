@@ -1,7 +1,5 @@
 """The disk of a simulated node: its log, and what is left of it after a crash."""
 
-from __future__ import annotations
-
 import random
 import struct
 from bisect import bisect_right

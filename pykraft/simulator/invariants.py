@@ -1,7 +1,5 @@
 """The safety invariants of a Raft quorum. Each is checked at the step that could violate it."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
 

@@ -4,8 +4,6 @@ The quorum is that of `Simulation`. The real server code runs on each voter, in 
 seed always gives the same run.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Simulates a controller process that drives the Raft state machine in the same way as the real server."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Generator, Sequence

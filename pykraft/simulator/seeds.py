@@ -1,21 +1,19 @@
 """Runs a simulation with many seeds, in parallel on all cores."""
 
-from __future__ import annotations
-
 import logging
 import multiprocessing
 import os
 import signal
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from pykraft.simulator.simulation import Simulation, SimulationError
 from pykraft.simulator.trace import lines
-
-if TYPE_CHECKING:
-    from pykraft.simulator.replication.simulation import ReplicationSimulation
-    from pykraft.simulator.transactions.simulation import TransactionSimulation
+lazy from pykraft.simulator.backups import BackupSimulation
+lazy from pykraft.simulator.migration import MigrationSimulation
+lazy from pykraft.simulator.replication.simulation import ReplicationSimulation
+lazy from pykraft.simulator.transactions.simulation import TransactionSimulation
 
 SEEDS_AT_ONCE: Final = 8
 SCENARIOS: Final = ("quorum", "migration", "replication", "transactions", "backups")
@@ -34,19 +32,11 @@ def simulation(scenario: str, seed: int) -> Simulation | ReplicationSimulation |
     if scenario == "quorum":
         return Simulation(seed)
     if scenario == "replication":
-        from pykraft.simulator.replication.simulation import ReplicationSimulation
-
         return ReplicationSimulation(seed)
     if scenario == "transactions":
-        from pykraft.simulator.transactions.simulation import TransactionSimulation
-
         return TransactionSimulation(seed)
     if scenario == "backups":
-        from pykraft.simulator.backups import BackupSimulation
-
         return BackupSimulation(seed)
-    from pykraft.simulator.migration import MigrationSimulation  # Imports most of the server.
-
     return MigrationSimulation(seed)
 
 

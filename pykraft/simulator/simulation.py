@@ -1,7 +1,5 @@
 """Simulates a Raft quorum on a virtual clock. A random seed determines the faults."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

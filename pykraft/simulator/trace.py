@@ -1,7 +1,5 @@
 """Formats a simulation's trace with one line per event, leaving out routine events such as fetches."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Simulates the controllers' ZooKeeper sessions in a migration, and checks invariants on their writes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Container, Sequence
 from typing import Any, Final, Protocol

@@ -1,7 +1,5 @@
 """Compares the simulated ZooKeeper with a metadata image."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Sequence

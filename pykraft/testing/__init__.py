@@ -26,7 +26,54 @@ These invariants hold:
 Read `controllers.start`, `controllers.handle` and `pytest_plugin` first.
 """
 
-from typing import TYPE_CHECKING
+lazy from pykraft.broker.broker import SimulatedBroker
+lazy from pykraft.broker.state import SimulatedBrokerError
+lazy from pykraft.chaos.findings import Finding
+lazy from pykraft.chaos.report import ChaosReport
+lazy from pykraft.config.errors import ConfigError
+lazy from pykraft.core.image.metadata_image import MetadataImage
+lazy from pykraft.faults.crash import CrashRule
+lazy from pykraft.faults.disk import DiskRule
+lazy from pykraft.faults.errors import FaultError, UnmetRuleError
+lazy from pykraft.faults.requests import RequestRule
+lazy from pykraft.faults.rule import Rule, Rules
+lazy from pykraft.faults.zookeeper import ZooKeeperRule
+lazy from pykraft.journal.journal import Journal
+lazy from pykraft.journal.request import Request
+lazy from pykraft.protocol.errors import ErrorCode
+lazy from pykraft.testing.clusters.async_cluster_handle import AsyncBroker, AsyncCluster, async_cluster
+lazy from pykraft.testing.clusters.chaos.injector import InjectedFault
+lazy from pykraft.testing.clusters.chaos.run import ChaosRun
+lazy from pykraft.testing.clusters.cluster_handle import Cluster, cluster
+lazy from pykraft.testing.clusters.records import Record
+lazy from pykraft.testing.controllers.async_handle import (
+    AsyncController,
+    AsyncHandle,
+    AsyncMigrationControl,
+    AsyncQuorum,
+    AsyncRule,
+    async_controller,
+    async_quorum,
+    async_simulated_brokers,
+    in_thread,
+)
+lazy from pykraft.testing.controllers.broker_properties import BrokerProperties
+lazy from pykraft.testing.controllers.controller_handle import Controller
+lazy from pykraft.testing.controllers.handle import Handle
+lazy from pykraft.testing.controllers.history import Mark
+lazy from pykraft.testing.controllers.migration_control import MigrationControl
+lazy from pykraft.testing.controllers.quorum_handle import Quorum, quorum
+lazy from pykraft.testing.controllers.simulated_group import StartBrokers, simulated_brokers
+lazy from pykraft.testing.controllers.start import controller, serve_controller
+lazy from pykraft.testing.errors import ChaosError, ControllerError, RejectedError, WaitTimeoutError
+lazy from pykraft.testing.example_log import EXAMPLE_LOG
+lazy from pykraft.testing.migration.controllers_handle import MigratingControllers
+lazy from pykraft.testing.migration.handle import KafkaMigration, MigratingBroker
+lazy from pykraft.testing.migration.start import kafka_migration
+lazy from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
+lazy from pykraft.testing.replays.replay_handle import Replay, replay
+lazy from pykraft.testing.small_cluster import small_zookeeper
+lazy from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 __all__ = [
     "EXAMPLE_LOG",
@@ -92,131 +139,6 @@ __all__ = [
     "small_zookeeper",
 ]
 
-if TYPE_CHECKING:
-    from pykraft.broker.broker import SimulatedBroker
-    from pykraft.broker.state import SimulatedBrokerError
-    from pykraft.chaos.findings import Finding
-    from pykraft.chaos.report import ChaosReport
-    from pykraft.config.errors import ConfigError
-    from pykraft.core.image.metadata_image import MetadataImage
-    from pykraft.faults.crash import CrashRule
-    from pykraft.faults.disk import DiskRule
-    from pykraft.faults.errors import FaultError, UnmetRuleError
-    from pykraft.faults.requests import RequestRule
-    from pykraft.faults.rule import Rule, Rules
-    from pykraft.faults.zookeeper import ZooKeeperRule
-    from pykraft.journal.journal import Journal
-    from pykraft.journal.request import Request
-    from pykraft.protocol.errors import ErrorCode
-    from pykraft.testing.clusters.async_cluster_handle import AsyncBroker, AsyncCluster, async_cluster
-    from pykraft.testing.clusters.chaos.injector import InjectedFault
-    from pykraft.testing.clusters.chaos.run import ChaosRun
-    from pykraft.testing.clusters.cluster_handle import Cluster, cluster
-    from pykraft.testing.clusters.records import Record
-    from pykraft.testing.controllers.async_handle import (
-        AsyncController,
-        AsyncHandle,
-        AsyncMigrationControl,
-        AsyncQuorum,
-        AsyncRule,
-        async_controller,
-        async_quorum,
-        async_simulated_brokers,
-        in_thread,
-    )
-    from pykraft.testing.controllers.broker_properties import BrokerProperties
-    from pykraft.testing.controllers.controller_handle import Controller
-    from pykraft.testing.controllers.handle import Handle
-    from pykraft.testing.controllers.history import Mark
-    from pykraft.testing.controllers.migration_control import MigrationControl
-    from pykraft.testing.controllers.quorum_handle import Quorum, quorum
-    from pykraft.testing.controllers.simulated_group import StartBrokers, simulated_brokers
-    from pykraft.testing.controllers.start import controller, serve_controller
-    from pykraft.testing.errors import ChaosError, ControllerError, RejectedError, WaitTimeoutError
-    from pykraft.testing.example_log import EXAMPLE_LOG
-    from pykraft.testing.migration.controllers_handle import MigratingControllers
-    from pykraft.testing.migration.handle import KafkaMigration, MigratingBroker
-    from pykraft.testing.migration.start import kafka_migration
-    from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
-    from pykraft.testing.replays.replay_handle import Replay, replay
-    from pykraft.testing.small_cluster import small_zookeeper
-    from pykraft.zookeeper.fake.server import FakeZooKeeper
-else:
-    _MODULES = {
-        "EXAMPLE_LOG": "pykraft.testing.example_log",
-        "AsyncBroker": "pykraft.testing.clusters.async_cluster_handle",
-        "AsyncCluster": "pykraft.testing.clusters.async_cluster_handle",
-        "AsyncController": "pykraft.testing.controllers.async_handle",
-        "AsyncHandle": "pykraft.testing.controllers.async_handle",
-        "AsyncMigrationControl": "pykraft.testing.controllers.async_handle",
-        "AsyncQuorum": "pykraft.testing.controllers.async_handle",
-        "AsyncRule": "pykraft.testing.controllers.async_handle",
-        "BrokerProperties": "pykraft.testing.controllers.broker_properties",
-        "ChaosError": "pykraft.testing.errors",
-        "ChaosReport": "pykraft.chaos.report",
-        "ChaosRun": "pykraft.testing.clusters.chaos.run",
-        "Cluster": "pykraft.testing.clusters.cluster_handle",
-        "ConfigError": "pykraft.config.errors",
-        "Controller": "pykraft.testing.controllers.controller_handle",
-        "ControllerError": "pykraft.testing.errors",
-        "CrashRule": "pykraft.faults.crash",
-        "DiskRule": "pykraft.faults.disk",
-        "ErrorCode": "pykraft.protocol.errors",
-        "FakeZooKeeper": "pykraft.zookeeper.fake.server",
-        "FaultError": "pykraft.faults.errors",
-        "Finding": "pykraft.chaos.findings",
-        "Handle": "pykraft.testing.controllers.handle",
-        "InjectedFault": "pykraft.testing.clusters.chaos.injector",
-        "Journal": "pykraft.journal.journal",
-        "KafkaCluster": "pykraft.testing.real_kafka",
-        "KafkaMigration": "pykraft.testing.migration.handle",
-        "Mark": "pykraft.testing.controllers.history",
-        "MetadataImage": "pykraft.core.image.metadata_image",
-        "MigratingBroker": "pykraft.testing.migration.handle",
-        "MigratingControllers": "pykraft.testing.migration.controllers_handle",
-        "MigrationControl": "pykraft.testing.controllers.migration_control",
-        "NoKafkaError": "pykraft.testing.real_kafka",
-        "Quorum": "pykraft.testing.controllers.quorum_handle",
-        "Record": "pykraft.testing.clusters.records",
-        "RejectedError": "pykraft.testing.errors",
-        "Replay": "pykraft.testing.replays.replay_handle",
-        "Request": "pykraft.journal.request",
-        "RequestRule": "pykraft.faults.requests",
-        "Rule": "pykraft.faults.rule",
-        "Rules": "pykraft.faults.rule",
-        "SimulatedBroker": "pykraft.broker.broker",
-        "SimulatedBrokerError": "pykraft.broker.broker",
-        "StartBrokers": "pykraft.testing.controllers.simulated_group",
-        "UnmetRuleError": "pykraft.faults.errors",
-        "WaitTimeoutError": "pykraft.testing.errors",
-        "ZooKeeperRule": "pykraft.faults.zookeeper",
-        "async_cluster": "pykraft.testing.clusters.async_cluster_handle",
-        "async_controller": "pykraft.testing.controllers.async_handle",
-        "async_quorum": "pykraft.testing.controllers.async_handle",
-        "async_simulated_brokers": "pykraft.testing.controllers.async_handle",
-        "cluster": "pykraft.testing.clusters.cluster_handle",
-        "controller": "pykraft.testing.controllers.start",
-        "in_thread": "pykraft.testing.controllers.async_handle",
-        "kafka_cluster": "pykraft.testing.real_kafka",
-        "kafka_migration": "pykraft.testing.migration.start",
-        "quorum": "pykraft.testing.controllers.quorum_handle",
-        "replay": "pykraft.testing.replays.replay_handle",
-        "serve_controller": "pykraft.testing.controllers.start",
-        "simulated_brokers": "pykraft.testing.controllers.simulated_group",
-        "small_zookeeper": "pykraft.testing.small_cluster",
-    }
 
-    def __getattr__(name):
-        if name not in _MODULES:
-            raise AttributeError(f"module 'pykraft.testing' has no attribute {name!r}")
-        from importlib import import_module
-
-        try:
-            value = globals()[name] = getattr(import_module(_MODULES[name]), name)
-        except Exception:
-            import_module("pykraft.common.host").require_host()  # Its error says what to do.
-            raise
-        return value
-
-    def __dir__():
-        return __all__
+def __dir__() -> list[str]:
+    return __all__

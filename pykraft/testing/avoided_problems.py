@@ -3,14 +3,13 @@
 They mark where Kafka's controller would have had a problem that pykraft avoids. This module imports nothing heavy.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
 from pykraft.common.wording import some
+lazy from pykraft.core.controller.migration_differences import Difference
 
 _noted: dict[str, str] = {}
 _failures: dict[str, str] = {}
@@ -19,8 +18,6 @@ _watched: list[Path] = []
 
 def note(fields: Mapping[str, object], data_directory: Path) -> None:
     """Record a `kafka_problem_avoided` event, unless its kind of problem is already recorded. Thread-safe."""
-    from pykraft.core.controller.migration_differences import Difference
-
     problem, text = str(fields["problem"]), f"{fields['subject']}: under Kafka's controller, {fields['consequence']}"
     kinds = [each.value for each in Difference if each.label == problem]
     is_reproducible = any(not kind.not_reproduced for kind in kinds)

@@ -1,7 +1,5 @@
 """Wraps the context managers that start nodes, to give clear errors for a wrong argument or a missing `with`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AsyncContextDecorator, ContextDecorator
 from functools import wraps

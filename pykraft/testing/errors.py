@@ -1,15 +1,11 @@
 """The exceptions that the controller and cluster handles of `pykraft.testing` raise."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError
 from pykraft.protocol.errors import ErrorCode
-
-if TYPE_CHECKING:
-    from pykraft.chaos.report import ChaosReport
+lazy from pykraft.chaos.report import ChaosReport
 
 
 class ChaosError(PykraftError, AssertionError):

@@ -5,8 +5,6 @@ hundreds of modules behind a cluster, that takes longer than a short session. py
 docstring, is read only after the module has been parsed.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from contextlib import suppress

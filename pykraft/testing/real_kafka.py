@@ -1,7 +1,5 @@
 """Real Kafka in tests: brokers of any release, with pykraft or Apache Kafka's controller, or with ZooKeeper."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """An in-memory ZooKeeper with a cluster to migrate, for a test's own controller."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from pykraft.faults.errors import FaultError

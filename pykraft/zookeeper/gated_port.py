@@ -1,7 +1,5 @@
 """A ZooKeeper client wrapper that lets tests intercept every request through a `Gate`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol

@@ -3,8 +3,6 @@
 kazoo's own GSSAPI needs another library, reads only the default ticket cache and does not canonicalize host names.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Condenses kazoo's log messages about failed connection attempts into occasional warnings, and keeps the cause."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 from typing import Any, Final

@@ -5,8 +5,6 @@ The syntax is based on ZooKeeper's Java client. Unlike that client, pykraft acce
 Source: org.apache.zookeeper.client.ConnectStringParser, ….common.PathUtils, ….common.ZKConfig (ZooKeeper 3.8).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

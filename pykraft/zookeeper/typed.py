@@ -1,7 +1,5 @@
 """Decodes the data of any Kafka znode into a typed value, choosing the decoder by the znode's path."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pykraft.zookeeper import acl_znodes, znodes

@@ -1,7 +1,5 @@
 """Tests of simulated brokers, against a running controller and with the requests that ZooKeeper-mode brokers get."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import time

@@ -1,7 +1,5 @@
 """Tests of a simulated broker's copy of the metadata log."""
 
-from __future__ import annotations
-
 from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.core.log.batch import encode_batch
 from pykraft.protocol.message import Message

@@ -1,7 +1,5 @@
 """Simulated brokers send what real brokers of their release sent, as recorded in tests/data/wire."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, Final

@@ -4,8 +4,6 @@
 that accepts its file is ended when it first opens a socket or starts a program, so nothing is contacted.
 """
 
-from __future__ import annotations
-
 import gc
 import gzip
 import json

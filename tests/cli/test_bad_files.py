@@ -4,8 +4,6 @@ For each kind of input, one command gets every bad file, and the other commands 
 PYKRAFT_PROFILE=nightly, every command gets every bad file.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

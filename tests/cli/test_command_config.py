@@ -1,7 +1,5 @@
 """Commands connect to a controller with the TLS and SASL settings of --command-config."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

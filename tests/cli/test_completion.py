@@ -1,7 +1,5 @@
 """`pykraft --print-completion`: the script is valid, and bash completes commands, options and paths with it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

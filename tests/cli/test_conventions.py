@@ -1,7 +1,5 @@
 """All commands spell flags consistently, and suggest corrections for typos."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import re

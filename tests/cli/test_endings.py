@@ -1,7 +1,5 @@
 """Commands exit without a traceback when they are interrupted, have no stdout, or run in an unusable environment."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """`pykraft controller --control` and `pykraft faults` as two processes."""
 
-from __future__ import annotations
-
 import errno
 import json
 import subprocess

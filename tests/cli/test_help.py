@@ -1,7 +1,5 @@
 """Every command has a `--help` with an example, and each example is a command line that the command takes."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

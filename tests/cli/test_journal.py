@@ -1,7 +1,5 @@
 """Tests the output and exit codes of `pykraft journal` and `pykraft record`."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`pykraft log`: what its subcommands print, and their exit codes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -3,8 +3,6 @@
 PYKRAFT_PROFILE=nightly generates more logs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -1,7 +1,5 @@
 """`pykraft migration` and `pykraft zk` on live controllers and a ZooKeeper in memory."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

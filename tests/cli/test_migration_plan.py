@@ -1,7 +1,5 @@
 """`pykraft migration plan`: the files that it writes, and the input that it refuses."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """`pykraft migration plan`, `run` and `rollback`: what they do with files and commands, and when they wait or end."""
 
-from __future__ import annotations
-
 import io
 import itertools
 import json

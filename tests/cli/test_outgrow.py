@@ -1,7 +1,5 @@
 """Tests `pykraft outgrow`, which hands a quorum over to new controllers, on running controllers."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests of the code generator: the committed files are current, and invalid input is reported."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of merging a message's schemas from two Kafka releases, which fails where they disagree."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

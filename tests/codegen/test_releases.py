@@ -1,7 +1,5 @@
 """The API tables of the Kafka releases, which are stored as differences, match schemas/releases.json."""
 
-from __future__ import annotations
-
 import pytest
 
 from codegen.__main__ import ROOT

@@ -1,7 +1,5 @@
 """The schema parser rejects anything unknown, and names the file and the key."""
 
-from __future__ import annotations
-
 import copy
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Floats as Java shows them."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Generates random properties files from a seed, independently of pykraft.config."""
 
-from __future__ import annotations
-
 from random import Random
 
 PIECES = (

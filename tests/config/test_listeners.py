@@ -1,7 +1,5 @@
 """An error in a list of listeners, protocols or voters names the entry to correct."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.config.errors import ConfigError

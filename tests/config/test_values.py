@@ -1,7 +1,5 @@
 """Config values are read, checked and shown as Kafka's ConfigDef does."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

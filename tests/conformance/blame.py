@@ -1,7 +1,5 @@
 """Decides whether a conformance case failed because of an injected defect (a mutant) or for another reason."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

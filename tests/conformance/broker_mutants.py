@@ -1,7 +1,5 @@
 """Checks that each broker conformance case detects its mutant, a defect injected to make that case fail."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path

@@ -5,8 +5,6 @@ The further arguments are settings that a start script would add.
 It keeps nothing on disk, so it fails the cases about what survives a restart: B-FET-15, B-SHD-05 and B-SHD-06.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs broker conformance cases against a simulated broker, with or without an injected defect (a mutant)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Runs controller conformance cases against pykraft, optionally with an injected defect or fewer APIs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import replace

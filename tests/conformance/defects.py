@@ -3,8 +3,6 @@
 A case selects a defect by name with `pykraft.conformance.case.defect`, and triggers it when it runs.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import trio

@@ -1,7 +1,5 @@
 """A stub target and made-up conformance cases that pass, fail, warn and skip, for testing the runner."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 

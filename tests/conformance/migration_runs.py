@@ -1,7 +1,5 @@
 """Runs the migration conformance cases (C-MIG) against pykraft's controller and an in-memory ZooKeeper."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager

@@ -1,7 +1,5 @@
 """A relay in front of a controller that does not close connections when the controller does."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial

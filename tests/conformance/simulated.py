@@ -1,7 +1,5 @@
 """Simulated brokers as targets of the conformance suite. A proxy applies mutants to their controller traffic."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext, suppress
 from pathlib import Path

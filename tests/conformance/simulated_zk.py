@@ -1,7 +1,5 @@
 """Lets a simulated broker act as a ZooKeeper-mode broker, handling requests from clients and the controller."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import AsyncIterator

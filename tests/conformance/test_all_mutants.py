@@ -1,7 +1,5 @@
 """Nightly tests that a defect injected for one conformance case does not make unrelated cases fail."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Final
 

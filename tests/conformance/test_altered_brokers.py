@@ -3,8 +3,6 @@
 These defects differ from the mutants that the cases themselves declare.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

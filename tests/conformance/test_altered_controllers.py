@@ -3,8 +3,6 @@
 These defects differ from the mutants that the cases themselves declare.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The broker suite in attach mode, where it prompts the user to start and stop the broker."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

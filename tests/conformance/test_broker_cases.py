@@ -3,8 +3,6 @@
 This covers the cases for both KRaft mode and ZooKeeper mode.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of the command `pykraft conformance`, run against pykraft's own controller and simulated broker."""
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

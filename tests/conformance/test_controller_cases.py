@@ -4,8 +4,6 @@ pykraft emulates Kafka 3.9, or else the first release that the case applies to. 
 release is tested.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -3,8 +3,6 @@
 A case in the user's list that passes is reported. Cases in the bundled list for Apache Kafka may pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The ZooKeeper migration cases pass on pykraft, and each detects its mutant (an injected defect)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace

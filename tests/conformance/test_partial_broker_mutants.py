@@ -1,7 +1,5 @@
 """A conformance case fails even if the broker violates only part of the rule that the case tests."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A conformance case fails even if the controller violates its rule only for some data, times or versions."""
 
-from __future__ import annotations
-
 import pytest
 
 import pykraft.testing

@@ -1,7 +1,5 @@
 """Tests the formats of conformance reports: terminal output, JSON, JUnit XML, comparison matrix and HTML."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

@@ -1,7 +1,5 @@
 """How cases are chosen, run and given a verdict."""
 
-from __future__ import annotations
-
 import re
 import time
 

@@ -1,7 +1,5 @@
 """A copy of the checkout, in which a test follows a page of docs/ step by step."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Follows docs/internals/adding-a-case.md: the new conformance case passes, and detects a faulty controller."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

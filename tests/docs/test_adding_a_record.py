@@ -1,7 +1,5 @@
 """Follows docs/internals/adding-a-record.md, and checks that the example record passes the generic record tests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

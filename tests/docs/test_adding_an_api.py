@@ -1,7 +1,5 @@
 """Follows docs/internals/adding-an-api.md, and checks that the controller serves the example API."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

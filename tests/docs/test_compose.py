@@ -1,7 +1,5 @@
 """Lints docs/examples/compose.yaml, and checks that its settings allow a migration. No container is started."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

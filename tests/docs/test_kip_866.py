@@ -3,8 +3,6 @@
 Each test listed in kafka_tests.md must also exist.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

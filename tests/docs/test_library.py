@@ -1,7 +1,5 @@
 """docs/library.md: its examples print what they show, and its list of stable names is complete and true."""
 
-from __future__ import annotations
-
 import doctest
 import re
 import subprocess
@@ -47,8 +45,7 @@ def test_the_library_pages_examples_pass_and_its_stable_names_exist() -> None:
             assert hasattr(objects[name], member), f"{name}.{member}"
 
 
-def test_importing_pykraft_imports_only_typing() -> None:
-    """`typing` is allowed because Jedi needs `typing.TYPE_CHECKING` to complete pykraft's lazily imported names."""
-    program = "import sys, typing; before = set(sys.modules); import pykraft; print(*set(sys.modules) - before)"
+def test_importing_pykraft_imports_nothing_else() -> None:
+    program = "import sys; before = set(sys.modules); import pykraft; print(*set(sys.modules) - before)"
     done = subprocess.run([sys.executable, "-E", "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["pykraft"]

@@ -1,7 +1,5 @@
 """The examples of docs/migration.md work as printed. tests/with_kafka/kafka runs its commands on a real cluster."""
 
-from __future__ import annotations
-
 import re
 
 from pykraft.cli.main import parse

@@ -1,7 +1,5 @@
 """The table and the examples of docs/reference/migration-plan.md agree with the code."""
 
-from __future__ import annotations
-
 from pykraft.toolkit.migration.preflight.release_limits import IGNORED, MISCOPIED
 from pykraft.toolkit.migration.settings.setting_readers import GROUPS, Carry
 from tests.docs.checkout import ROOT, blocks

@@ -9,8 +9,6 @@
 - `toml`: a file of fault rules, or a schedule.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

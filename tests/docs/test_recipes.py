@@ -3,8 +3,6 @@
 Each language builds once: the example as printed, beside a copy of its tests without the faults.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The settings in docs/security.md work exactly as printed."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """A controller fixture and helpers that send it heartbeats, for the tests of fault rules."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

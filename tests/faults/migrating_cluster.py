@@ -1,7 +1,5 @@
 """A small migrating cluster with simulated brokers, for testing that no failure loses an acknowledged change."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tests crash rules, which stop a controller at a chosen point as if it were killed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

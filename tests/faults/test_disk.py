@@ -1,7 +1,5 @@
 """Tests disk fault rules, and how a controller behaves when its disk fails."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any

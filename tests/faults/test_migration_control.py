@@ -1,7 +1,5 @@
 """Tests pausing a migration before a chosen driver state, and advancing it one state at a time."""
 
-from __future__ import annotations
-
 import pytest
 
 import pykraft.testing

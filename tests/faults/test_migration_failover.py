@@ -1,7 +1,5 @@
 """If the active controller fails during a migration, another takes over and no acknowledged change is lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

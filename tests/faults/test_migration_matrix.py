@@ -4,8 +4,6 @@ The tests use a fake ZooKeeper, or a real one with a chroot per migration. Norma
 five faults, in rotation. The nightly build injects all five at each request.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pytest

@@ -1,7 +1,5 @@
 """Fault rules in a TOML file behave like the same options in Python."""
 
-from __future__ import annotations
-
 import inspect
 import signal
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Fault rules for a controller's requests, as its clients see them."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import threading

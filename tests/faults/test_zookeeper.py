@@ -1,7 +1,5 @@
 """Tests how each ZooKeeper fault rule affects the controller's reads and writes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Frames and journal entries for tests."""
 
-from __future__ import annotations
-
 from pykraft.faults.fields import Fields
 from pykraft.faults.requests import api_key
 from pykraft.journal.request import Request

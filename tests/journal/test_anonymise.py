@@ -1,7 +1,5 @@
 """An anonymised journal has no real user names, topic names or addresses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

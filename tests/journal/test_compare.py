@@ -1,7 +1,5 @@
 """Journals are compared by their requests and responses, ignoring values that differ in every run."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that journal files can be read back, even after the writer is killed, and that a slow disk never blocks."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """The in-memory journal keeps requests and responses, and decodes them on demand."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trio.testing

@@ -1,7 +1,5 @@
 """Replaying a journal against another controller substitutes that controller's ids and epochs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the journal blanks secrets anywhere in a request or response before storing it."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pytest

@@ -1,7 +1,5 @@
 """How the journal names a request's peer and its subjects: the topics, brokers or users that it concerns."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.journal.file import read_journal

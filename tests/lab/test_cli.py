@@ -1,7 +1,5 @@
 """`pykraft lab`: starting and stopping clusters, refusing invalid arguments, and finding jars."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Starting lab nodes: a node is ready once it responds, not once its port is open."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

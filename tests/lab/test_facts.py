@@ -1,7 +1,5 @@
 """ZooKeeper's tree and a dump of the metadata log yield the same key-value facts for the same cluster."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

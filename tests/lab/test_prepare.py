@@ -1,7 +1,5 @@
 """A Kafka release's class data sharing archive is built once, and its JVMs use it where they can."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how the lab monitors and stops its subprocesses, and reads their output."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

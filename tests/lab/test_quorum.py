@@ -1,7 +1,5 @@
 """The lab finds, kills and restarts the leader of a quorum of controller processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The report of a lab migration, and the checks that decide whether it has passed."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

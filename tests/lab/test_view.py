@@ -1,7 +1,5 @@
 """Tests the progress output of a lab migration: the dashboard, its SVG export, and the plain-text view."""
 
-from __future__ import annotations
-
 import io
 import re
 import sys

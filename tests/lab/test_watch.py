@@ -1,7 +1,5 @@
 """Tests how the lab monitors a controller through Kafka's log lines, pykraft's events and the metadata log."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Switches the codec's optimization for runs (consecutive array elements of equal shape) on or off."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Hypothesis strategies for every message and record in every version, built from their layouts."""
 
-from __future__ import annotations
-
 import copy
 import functools
 import random

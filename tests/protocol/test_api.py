@@ -1,7 +1,5 @@
 """Tests the lookup of APIs and message classes, header versions, UUID text, and the framing of metadata records."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

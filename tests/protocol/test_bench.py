@@ -1,7 +1,5 @@
 """The measurements and goal checks of `tools/bench codec`, without running the other libraries."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.protocol.messages.metadata_response import MetadataResponseData

@@ -1,7 +1,5 @@
 """The functions that `decoder` and `encoder` return behave like `decode` and `encode` for one version."""
 
-from __future__ import annotations
-
 import array
 import random
 import sys

@@ -1,7 +1,5 @@
 """`pykraft protocol` prints one result line for each non-blank input line, even a malformed one."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import json

@@ -1,7 +1,5 @@
 """A value that a version cannot encode raises an `EncodeError` that names the field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

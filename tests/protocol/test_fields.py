@@ -1,7 +1,5 @@
 """The byte range of each field is located in frames that real brokers sent."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Frames recorded from real brokers and controllers decode to Kafka's JSON, and re-encode to the same bytes."""
 
-from __future__ import annotations
-
 import copy
 import json
 import sys

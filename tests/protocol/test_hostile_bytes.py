@@ -1,7 +1,5 @@
 """Malformed bytes raise only a `DecodeError` with path and offset, and use memory in proportion to their size."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from typing import Final

@@ -1,7 +1,5 @@
 """Conversion to and from the JSON of Kafka's converters, and rejection of invalid JSON."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import random

@@ -1,7 +1,5 @@
 """The compiled codec agrees with the field-by-field one at varint size boundaries and on the order of tags."""
 
-from __future__ import annotations
-
 import tracemalloc
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Encoding many records in bulk gives the same bytes as encoding each one."""
 
-from __future__ import annotations
-
 import random
 from copy import copy, deepcopy
 from typing import Any

@@ -1,7 +1,5 @@
 """Every message and record round-trips in every version, in both the compiled and the field-by-field codec."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 from unittest import mock

@@ -3,8 +3,6 @@
 That must give the same bytes, values and errors as handling one element at a time.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

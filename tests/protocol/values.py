@@ -1,7 +1,5 @@
 """Values for every message and record in every version, drawn from an injected `random.Random`."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterator

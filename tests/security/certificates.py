@@ -1,7 +1,5 @@
 """Certificates for tests: a CA and what it signs."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path

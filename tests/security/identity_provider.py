@@ -1,7 +1,5 @@
 """An identity provider for OAUTHBEARER: a file with its public key, and tokens that it has signed."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Users and settings of a listener with SASL."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.security.tls_listeners import AUTHORIZER

@@ -1,7 +1,5 @@
 """Probes which requests an unauthenticated client gets a response to, at pykraft's controller and at Kafka's."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

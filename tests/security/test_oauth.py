@@ -1,7 +1,5 @@
 """Tests of how an OAUTHBEARER listener handles input from unauthenticated clients and from the identity provider."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """A controller whose listener has SASL, and clients that log in."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import logging

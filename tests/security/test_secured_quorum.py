@@ -1,7 +1,5 @@
 """Controllers of one quorum that reach each other over TLS, with logins and certificates."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

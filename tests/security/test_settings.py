@@ -1,7 +1,5 @@
 """Unusable security settings are refused at startup. The error has the key and advice, but no secret."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

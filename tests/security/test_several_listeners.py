@@ -1,7 +1,5 @@
 """Tests of a controller with two listeners: TLS for brokers, and plaintext for a local administrator."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

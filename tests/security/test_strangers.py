@@ -1,7 +1,5 @@
 """docs/security.md correctly lists the APIs that each kind of listener serves without authentication."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of a controller's TLS listener, with clients that use Python's ssl module."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

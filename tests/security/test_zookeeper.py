@@ -1,7 +1,5 @@
 """Tests of ZooKeeper security settings: the identity of a migrating node, and the settings refused at startup."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Settings and log checks that the tests of secured listeners share."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """A client of the controller listener: sends requests as a broker does, and arbitrary bytes."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

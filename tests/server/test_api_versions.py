@@ -1,7 +1,5 @@
 """Tests that ApiVersions responses match those of each Kafka release, and that every API has a handler."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """A burst of new connections or of Fetch requests does not starve the event loop."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests of authorization in a running node: the permission and error response of each API, and when new ACLs apply."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

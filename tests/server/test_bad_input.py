@@ -1,7 +1,5 @@
 """Tests how a controller handles malformed frames, invalid requests, and idle or excess connections."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

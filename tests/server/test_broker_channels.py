@@ -1,7 +1,5 @@
 """Tests of the controller's requests to ZooKeeper-mode brokers over real sockets: content, order and reconnection."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any

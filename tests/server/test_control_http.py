@@ -1,7 +1,5 @@
 """The HTTP server of the control interface: authentication, parsing and connection limits."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

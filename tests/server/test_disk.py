@@ -1,7 +1,5 @@
 """On a full disk the controller reports the error and acknowledges nothing unstored. It restarts once there is room."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests kraft.version 1 (KIP-853): storing the voter set in the log and snapshots, and upgrading a static quorum."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests Envelope requests, in which brokers forward client requests: validation, errors and the inner response."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

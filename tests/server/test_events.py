@@ -1,7 +1,5 @@
 """Tests of events on stdout and logs on stderr: lines stay in order, and a stalled or closed pipe blocks nothing."""
 
-from __future__ import annotations
-
 import ast
 import io
 import json

@@ -1,7 +1,5 @@
 """Sends random requests in every API and version, and checks that they are handled without an unexpected error."""
 
-from __future__ import annotations
-
 import logging
 import random
 from typing import Any

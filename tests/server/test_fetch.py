@@ -1,7 +1,5 @@
 """Fetch, FetchSnapshot and the quorum's RPCs over the wire."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests how a follower handles truncated or corrupt batches in a Fetch response."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests a node's `Gate`, where interceptors can observe or fail Kafka requests, log writes and ZooKeeper requests."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

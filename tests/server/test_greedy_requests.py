@@ -1,7 +1,5 @@
 """Tests of small requests that could exhaust the controller's resources, for example with huge or unread responses."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Tests that a broker that cannot join the cluster is reported, with the cause and a remedy, at a limited rate."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

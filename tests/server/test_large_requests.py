@@ -1,7 +1,5 @@
 """Large requests do not block other clients, and the work to locate a decode error in them is bounded."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The periodic maintenance tasks of a controller that has lost leadership."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import trio

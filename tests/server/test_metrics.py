@@ -1,7 +1,5 @@
 """The metrics of a running controller, as Prometheus reads them."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import math

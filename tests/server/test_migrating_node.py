@@ -1,7 +1,5 @@
 """Tests a controller with zookeeper.metadata.migration.enable=true, using real sockets and an in-memory ZooKeeper."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator

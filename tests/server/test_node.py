@@ -1,7 +1,5 @@
 """Tests a running controller: re-election, timers, and starting on a data directory written by Kafka."""
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`pykraft controller` as a process: kills, shutdowns, restarts and failures to start."""
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

@@ -1,7 +1,5 @@
 """Tests the Raft quorum driver when disk I/O fails, or overlaps with a leader change or a truncation."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Snapshots of a running controller: when they are written, what they contain, and who gets them."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests formatting a data directory, validating it at startup, and replaying its log into a metadata image."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

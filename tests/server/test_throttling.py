@@ -1,7 +1,5 @@
 """A node enforces controller mutation quotas with errors, throttle times and muted connections."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests adding voters to a running quorum and removing them (KIP-853)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that connections to other controllers are closed at shutdown and reopened when their SASL session expires."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from unittest.mock import Mock
 

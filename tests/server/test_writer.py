@@ -1,7 +1,5 @@
 """Tests the metadata log writer: group commits, ordering, size limits, and operation or disk failures."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Starts controllers and joins them to a dynamic quorum."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any, Final

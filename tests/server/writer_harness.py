@@ -1,7 +1,5 @@
 """A test harness that runs the metadata `Writer` on an on-disk log, and helpers that write config records."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random

@@ -4,8 +4,6 @@ Run it after changing the simulator or the voter, because each seed then produce
 bug is not detected within SEEDS_MAX seeds.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

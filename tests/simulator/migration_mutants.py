@@ -1,7 +1,5 @@
 """Deliberate bugs in the migration, each with a simulator seed that detects it."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Deliberate bugs in the Raft quorum, each with a seed at which the simulator must detect it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Deliberate bugs in the brokers' replication, each with a simulator seed that detects it."""
 
-from __future__ import annotations
-
 from pykraft.broker.replication.fetch_session import FetchSession
 from pykraft.broker.replication.follower_session import FollowerSession
 from pykraft.broker.replication.partition import SimulatedPartition

@@ -1,7 +1,5 @@
 """Tests that no simulated scenario loses acknowledged data, and that the simulator detects injected bugs."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.simulator.seeds import SCENARIOS, play, simulation

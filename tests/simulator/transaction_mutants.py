@@ -1,7 +1,5 @@
 """Deliberate bugs in transactions and compaction, each with the simulator seed and invariant that detect it."""
 
-from __future__ import annotations
-
 from pykraft.broker.storage.compaction import _Round
 from pykraft.broker.storage.producer_state import ProducerStates
 from pykraft.broker.storage.replica_log import SimulatedLog

@@ -5,8 +5,6 @@ PATH and the newest version of each dependency. Further arguments go to pytest. 
 `integration` run.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

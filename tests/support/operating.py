@@ -1,7 +1,5 @@
 """Replaces `ssh` and `systemctl` in a migration plan with curl commands that call back into the test."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tells which snapshots a controller serves. Their files do not: each has its name before the controller lists it."""
 
-from __future__ import annotations
-
 from pykraft.core.log.epochs import OffsetAndEpoch
 from pykraft.testing import Controller
 from pykraft.testing.controllers.handle import group_of

@@ -1,7 +1,5 @@
 """Helpers that poll until a condition holds, and fail the test at a deadline."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

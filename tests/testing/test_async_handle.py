@@ -1,7 +1,5 @@
 """Tests that the async API of a test controller works under both asyncio and trio."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from functools import partial

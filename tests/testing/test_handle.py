@@ -1,7 +1,5 @@
 """Tests the API for running a test controller in a thread or in a trio nursery."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The sync and async test APIs for a controller and for a quorum have the same members and give the same results."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from typing import get_args

@@ -1,7 +1,5 @@
 """Tests the pytest plugin by running sample user tests with it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests that a controller quorum survives the failure of one controller without losing acknowledged changes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

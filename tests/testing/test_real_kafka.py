@@ -1,7 +1,5 @@
 """How tests share running Kafka clusters, checked with a stub in place of Kafka."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tests a test controller's methods for creating topics, altering configs, reassigning and electing leaders."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.testing import ErrorCode, FaultError, RejectedError, controller

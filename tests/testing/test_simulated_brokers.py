@@ -1,7 +1,5 @@
 """Tests simulated brokers: their view of the metadata, and their registration, fencing and shutdown."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

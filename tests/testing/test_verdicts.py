@@ -1,7 +1,5 @@
 """Checks that typical user tests written with `pykraft.testing` neither pass vacuously nor fail spuriously."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests the `connected` context manager, which opens a ZooKeeper session for a test or scenario."""
 
-from __future__ import annotations
-
 from pykraft.testing.controllers.zookeeper_access import connected
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import SessionState

@@ -1,7 +1,5 @@
 """Tests the proxy in front of a controller: rewriting controller addresses, and recording or intercepting requests."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

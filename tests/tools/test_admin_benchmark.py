@@ -1,7 +1,5 @@
 """Tests the admin benchmark: when an operation is complete, when a cost counts as constant, and one small run."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

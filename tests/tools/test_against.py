@@ -1,7 +1,5 @@
 """Tests how `tools/bench against` compares two benchmark runs and flags regressions."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.benchmarks import against

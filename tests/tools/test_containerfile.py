@@ -1,7 +1,5 @@
 """Lints the Containerfile, and runs its entry point and health check without a container."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

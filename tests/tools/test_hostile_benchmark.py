@@ -1,7 +1,5 @@
 """Tests the benchmark of expensive requests: its percentile calculation, and one small run of every request."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.lab import process

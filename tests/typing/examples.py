@@ -4,8 +4,6 @@ mypy and pyright check this file in strict mode, and test_typing.py runs it. A `
 must reject, since an unused ignore is an error too.
 """
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime
 from pathlib import Path

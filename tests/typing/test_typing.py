@@ -1,7 +1,5 @@
 """Checks examples.py as a user would: outside the checkout, against the installed package, in strict mode."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

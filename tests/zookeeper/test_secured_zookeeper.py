@@ -1,7 +1,5 @@
 """Tests connecting to a real ZooKeeper with TLS, SASL authentication, or both."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

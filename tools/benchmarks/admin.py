@@ -19,8 +19,6 @@ Both controllers keep running and are measured in turns. Kafka runs with the JVM
 rounds are a warm-up and are not counted.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

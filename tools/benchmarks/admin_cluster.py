@@ -4,8 +4,6 @@ The brokers store what they receive as bytes, with the time of the last byte. De
 for a while, so that it takes no CPU from the measurement.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

@@ -4,8 +4,6 @@ Each commit runs its own version of the benchmark on its own code, and measures 
 Results with the same name are compared by their medians. Options that are not listed here are passed to the benchmark.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import json

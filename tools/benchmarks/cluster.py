@@ -22,8 +22,6 @@ single-member group run first, to create the internal topics.
 first message is acknowledged.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import json

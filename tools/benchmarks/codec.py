@@ -15,8 +15,6 @@ If kio and kafka-python are missing, pip installs them into `.venv-bench` in the
 minutes, and an estimate is printed at the start. The exit code is 1 if a goal is missed, and 2 if a measurement fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -1,7 +1,5 @@
 """Extracts the files of an earlier git commit into a directory."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Final

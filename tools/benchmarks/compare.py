@@ -1,7 +1,5 @@
 """Shared benchmark helpers that collect measurements, compare their medians with the goals, and report them."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -1,7 +1,5 @@
 """Times small transactions and a large consumer group's rebalance, for `tools/bench cluster`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack, closing

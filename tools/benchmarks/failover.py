@@ -4,8 +4,6 @@ Each quorum has three controllers with Kafka's default timeouts. After the SIGKI
 change to the other two controllers. The failover time ends when one of them has committed the change.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -13,8 +13,6 @@ Apache Kafka's controller receives the same workloads. Requests that would do la
 left out, and are covered by the tests instead.
 """
 
-from __future__ import annotations
-
 import math
 import multiprocessing
 import socket

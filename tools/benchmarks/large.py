@@ -8,8 +8,6 @@ unless --changes 0, --kills 0 or --returns 0 skips them. --size selects one clus
 implementation.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

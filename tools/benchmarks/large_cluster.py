@@ -5,8 +5,6 @@ in the controller's requests, because a hundred brokers that decoded the request
 CPU.
 """
 
-from __future__ import annotations
-
 import shutil
 import threading
 import time

@@ -1,7 +1,5 @@
 """Minimal broker listeners that serve one shared metadata image, so that a rollback can check the brokers."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 The controller rejects nearly all of the elements individually.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Generates the znodes for both cluster sizes of `tools/bench large`, and caches them as ZooKeeper data."""
 
-from __future__ import annotations
-
 import base64
 import shutil
 import time

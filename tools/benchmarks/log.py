@@ -12,8 +12,6 @@ Two more measurements in that part cover only pykraft: the time to append record
 and fsync, and the memory that a replayed log takes.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Measures the `pykraft log` commands on a generated one-week log, as whole processes with their output discarded."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import os
@@ -22,6 +20,8 @@ from pykraft.lab import jars, tools
 from pykraft.lab.errors import LabError
 from tools.benchmarks.compare import CACHE, Figure, progress
 from tools.benchmarks.log_week import cached_week, write_idle_week, write_trimmed
+lazy from pykraft.cli.main import main
+lazy from pykraft.testing import replay
 
 RATIOS_MAX: Final = {
     "dump": 1 / 3,
@@ -104,9 +104,6 @@ def sample_log(cache: Path, weeks: float, *, snapshots: bool = False) -> Path:
 
 def _idle_replay(weeks: float, clock: Callable[[], float]) -> tuple[float, float, float]:
     """Time three operations on an idle cluster's log, in seconds: `replay()`, `advance()` and `log verify`."""
-    from pykraft.cli.main import main  # The parent's memory would count for each command that it measures.
-    from pykraft.testing import replay
-
     with tempfile.TemporaryDirectory() as directory, redirect_stderr(io.StringIO()):
         write_idle_week(data := Path(directory, "data"), weeks)
         begun = clock()

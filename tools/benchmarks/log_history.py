@@ -1,7 +1,5 @@
 """Measures how long the migration commands take to find the deleted topics and users in a week of log."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys
@@ -12,6 +10,7 @@ from tools.benchmarks.compare import Figure, work_folder
 from tools.benchmarks.log_commands import Cost, run_command, run_process, sample_log
 from tools.benchmarks.log_sample import NODE_ID
 from tools.benchmarks.log_week import CLUSTER_ID
+lazy from pykraft.testing import controller
 
 _READ_HISTORY: Final = """
 import sys, trio
@@ -27,7 +26,6 @@ def measure_history(args: argparse.Namespace) -> tuple[list[Figure], dict[str, s
 
     Return no figures of Kafka, the report's note, and whether the reading takes no longer than these two commands.
     """
-    from pykraft.testing import controller  # The parent's memory would count for the commands of the other parts.
 
     def seconds(*costs: Cost) -> float:
         return sum(cost.cpu_seconds if args.cpu else cost.seconds for cost in costs)

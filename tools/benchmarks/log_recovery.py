@@ -4,8 +4,6 @@
 brokers.
 """
 
-from __future__ import annotations
-
 import argparse
 import struct
 from pathlib import Path

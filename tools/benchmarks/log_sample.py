@@ -1,7 +1,5 @@
 """Generates a controller's data directory whose metadata log has many partitions, for the benchmarks."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ Most batches hold one record: a NoOpRecord twice a second, or a PartitionChangeR
 ISR. Broker shutdowns and preferred leader elections produce batches of many PartitionChangeRecords.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -7,8 +7,6 @@ transaction's start until its end is committed. The benchmark also takes the dif
 the BeginTransactionRecord and the EndTransactionRecord, which both implementations write in the same way.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import time

@@ -4,8 +4,6 @@ The part `poll` runs `migration rollback --dry-run` on a cluster in dual write, 
 `rehearsal` runs `migration rehearse` on a ZooKeeper dump. CPU time and peak memory are measured for the whole command.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import os

@@ -4,8 +4,6 @@ pykraft is freshly installed from its wheel, with bytecode as pip writes it. The
 so each behaves like the first session after an installation.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import sys

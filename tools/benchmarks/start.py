@@ -8,8 +8,6 @@ pykraft runs from compiled bytecode, as it does after a pip installation. A chec
 start, unless PYTHONDONTWRITEBYTECODE is set.
 """
 
-from __future__ import annotations
-
 import compileall
 import sys
 import time

@@ -5,8 +5,6 @@ register, and send a heartbeat every two seconds, as Kafka's brokers do. The cli
 which needs a core to itself. The times include the client side of each handshake.
 """
 
-from __future__ import annotations
-
 import math
 import ssl
 import sys

@@ -1,7 +1,5 @@
 """Generates the znodes of a ZooKeeper-mode cluster of any size, and writes them directly into a ZooKeeper."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import deque

@@ -5,8 +5,6 @@ Each line on stderr has MARK, the CPU time in ms, and the task or collection tha
 thread.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

@@ -11,8 +11,6 @@ Finally, a broker sends heartbeats continuously, and their latency is compared b
 one with an open page. The page's HTTP requests are sent without a browser, which would need a core of its own.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sys

@@ -1,7 +1,5 @@
 """Regenerate every committed file that needs no JVM: the message classes, and the generated pages of the manual."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -10,6 +8,19 @@ from pathlib import Path
 from codegen.__main__ import FOLDERS, PROTOCOL, ROOT, generate
 from codegen.schema import SchemaError
 from tools.generators.output import Output
+lazy from tools.generators import (
+    broker_differences,
+    conformance_rules,
+    conformance_settings,
+    diagrams,
+    event_tables,
+    fault_tables,
+    finding_codes,
+    log_lines,
+    migration_differences,
+    supported,
+)
+lazy from tools.manual import conformance_matrix
 
 
 def outputs() -> Iterator[Output]:
@@ -19,20 +30,6 @@ def outputs() -> Iterator[Output]:
         [ROOT / PROTOCOL / directory / "*.py" for directory in FOLDERS],
     )
     # These import the message classes, so they must wait until the caller has written those.
-    from tools.generators import (
-        broker_differences,
-        conformance_rules,
-        conformance_settings,
-        diagrams,
-        event_tables,
-        fault_tables,
-        finding_codes,
-        log_lines,
-        migration_differences,
-        supported,
-    )
-    from tools.manual import conformance_matrix
-
     parts: Mapping[Path, Callable[[str], str]] = {
         broker_differences.PAGE: broker_differences.render,
         conformance_settings.PAGE: conformance_settings.render,

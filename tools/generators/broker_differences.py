@@ -1,7 +1,5 @@
 """Writes the known differences between pykraft's brokers and Kafka's into docs/reference/limits.md."""
 
-from __future__ import annotations
-
 import tomllib
 from functools import cache
 from pathlib import Path

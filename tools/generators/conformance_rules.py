@@ -3,8 +3,6 @@
 conformance_topics.toml defines the pages and their sections.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

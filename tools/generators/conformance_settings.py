@@ -1,7 +1,5 @@
 """Writes the table of the broker settings that the conformance cases need into docs/reference/conformance.md."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

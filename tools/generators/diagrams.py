@@ -1,7 +1,5 @@
 """Draws the state machines of pykraft into docs/internals/states.md, from the tables that the code runs on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from enum import Enum
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Generates the table of the event types that a controller emits, in docs/reference/events.md."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Generates the manual's tables of fault rule options, named faults, built-in schedules and HTTP routes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes the finding codes for a migration plan's `accept` list into docs/reference/migration-checks.md."""
 
-from __future__ import annotations
-
 import textwrap
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Generates two tables in docs/launcher.md: log lines to wait for, and Kafka's names for pykraft's loggers."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Writes the differences between pykraft and Kafka's controller into docs/reference/migration-differences.md."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Compares a generator's output with the files in the checkout, and updates the files that differ."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple

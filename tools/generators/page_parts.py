@@ -1,7 +1,5 @@
 """Replaces the generated parts of pages in docs/, which stand between `<!-- TITLE -->` and `<!-- end -->`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

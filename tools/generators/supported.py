@@ -1,7 +1,5 @@
 """Writes the supported APIs, features and settings into docs/reference/supported.md."""
 
-from __future__ import annotations
-
 import ast
 import logging
 import sys

@@ -6,8 +6,6 @@ so an interrupted run resumes, and a run after a code change starts over. Broker
 minute or two each.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import hashlib

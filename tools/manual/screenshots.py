@@ -3,8 +3,6 @@
 Run it as `python -m tools.manual.screenshots`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
@@ -18,6 +16,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from playwright.sync_api import Browser, Playwright, sync_playwright
+
+lazy from tests.toolkit.ui.migrating import migration_page
 
 ROOT: Final = Path(__file__).parents[2]
 BROWSERS: Final = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
@@ -62,8 +62,6 @@ def serving(*arguments: str | Path) -> Iterator[str]:
 
 def pictures() -> tuple[Picture, ...]:
     """Return the definitions of the manual's screenshots."""
-    from tests.toolkit.ui.migrating import migration_page  # The tests import this module.
-
     log = partial(serving, "log", "view", "tests/data/replay/4.4.0")
     journal = partial(serving, "journal", "view", "tests/data/journal/kafka-3.9.1.journal")
     return (

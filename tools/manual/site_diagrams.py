@@ -1,7 +1,5 @@
 """Renders the Mermaid diagrams in docs/ at build time, so that the site loads no third-party script for them."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import mermaidx

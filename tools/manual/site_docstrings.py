@@ -1,7 +1,5 @@
 """Adapts the docstrings and signatures of the Python reference to a reader who does not see the source."""
 
-from __future__ import annotations
-
 import re
 from importlib import import_module
 from typing import Any, Final

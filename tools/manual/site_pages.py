@@ -3,8 +3,6 @@
 Called by mkdocs, see mkdocs.yml.
 """
 
-from __future__ import annotations
-
 import argparse
 import inspect
 import json

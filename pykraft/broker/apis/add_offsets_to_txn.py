@@ -3,8 +3,6 @@
 Needs WRITE on the transactional id and READ on the group. Source: KafkaApis.handleAddOffsetsToTxnRequest.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.broker.context import ClientContext

@@ -5,8 +5,6 @@
 Source: KafkaApis.handleAddPartitionsToTxnRequest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 The controller relies on the broker to validate the values of broker configs. Source: ConfigAdminManager.scala.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, Final
 

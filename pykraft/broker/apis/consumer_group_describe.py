@@ -3,8 +3,6 @@
 Needs DESCRIBE on the group and on the topics of those partitions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pykraft.broker.context import ClientContext

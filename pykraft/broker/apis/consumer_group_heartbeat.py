@@ -5,8 +5,6 @@ default. Needs READ on the group and DESCRIBE on the named topics. A pattern mat
 describe.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import suppress

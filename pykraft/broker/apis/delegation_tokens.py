@@ -3,8 +3,6 @@
 Only clients that have authenticated without a token may use them. Source: KafkaApis.scala.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, cast
 
 from pykraft.broker.context import ClientContext

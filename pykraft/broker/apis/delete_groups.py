@@ -1,7 +1,5 @@
 """DeleteGroups (42): deletes empty groups with their offsets. Needs DELETE on the group."""
 
-from __future__ import annotations
-
 import trio
 
 from pykraft.broker.context import ClientContext

@@ -3,8 +3,6 @@
 Sources: ReplicaManager.deleteRecords, DelayedDeleteRecords.scala.
 """
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.replication.partition import SimulatedPartition

@@ -1,7 +1,5 @@
 """DescribeAcls (29): the entries of this broker's image that a filter matches. Needs DESCRIBE on the cluster."""
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.core.controller.acls import acls_to_describe, check_describe_acls_body, describe_acls

@@ -3,8 +3,6 @@
 Source: ClientQuotasImage.java.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from pykraft.broker.context import ClientContext

@@ -1,7 +1,5 @@
 """DescribeCluster (60): the brokers of this broker's image. Source: AuthHelper.scala."""
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.metadata.metadata_cache import nodes
 from pykraft.broker.registry import handles

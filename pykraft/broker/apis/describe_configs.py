@@ -4,8 +4,6 @@ pykraft generates its own documentation texts, which refer to Kafka's documentat
 config affects pykraft's brokers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 A group that is unknown or not classic is Dead, and from version 6 also has an error. Needs DESCRIBE on the group.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.broker.context import ClientContext

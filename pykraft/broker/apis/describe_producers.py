@@ -1,7 +1,5 @@
 """DescribeProducers (61): a replica's producers and their open transactions. Source: UnifiedLog.activeProducers."""
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.common.topic_names import topic_name_problem

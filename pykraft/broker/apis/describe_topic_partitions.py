@@ -3,8 +3,6 @@
 Source: DescribeTopicPartitionsRequestHandler.java, KRaftMetadataCache.scala.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

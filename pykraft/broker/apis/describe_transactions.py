@@ -5,8 +5,6 @@ Needs DESCRIBE on the transactional id. Topics on which the client lacks DESCRIB
 Source: KafkaApis.handleDescribeTransactionsRequest.
 """
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.broker.transactions.coordinator import TransactionCoordinator, authorize_transactional_id

@@ -3,8 +3,6 @@
 Source: ScramImage.java.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from pykraft.broker.context import ClientContext

@@ -3,8 +3,6 @@
 From v5 on it bumps the epoch (KIP-890). Needs WRITE on the transactional id. Source: KafkaApis.handleEndTxnRequest.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.broker.context import ClientContext

@@ -9,8 +9,6 @@
 Source: KafkaApis.handleFetchRequest.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from functools import partial

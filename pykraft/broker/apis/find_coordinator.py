@@ -6,8 +6,6 @@
 - There is no share coordinator. A request for one gets INVALID_REQUEST, which clients do not retry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Admin APIs that the broker forwards to the controller, responding once the change has reached the brokers."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Heartbeat (12): renews a member's session, and tells it of a rebalance. Needs READ on the group."""
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.groups.injected import raise_injected

@@ -3,8 +3,6 @@
 Source: KafkaApis.handleInitProducerIdRequest.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import Final
 

@@ -1,7 +1,5 @@
 """JoinGroup (11): adds a member to a group, and responds once all members have joined. Needs READ on the group."""
 
-from __future__ import annotations
-
 from typing import Final
 from uuid import uuid4
 

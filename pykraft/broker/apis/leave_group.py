@@ -1,7 +1,5 @@
 """LeaveGroup (13): a member leaves, or an admin client removes static members. Needs READ on the group."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.broker.context import ClientContext

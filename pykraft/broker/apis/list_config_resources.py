@@ -3,8 +3,6 @@
 Version 0 is called ListClientMetricsResources. Needs DESCRIBE_CONFIGS on the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pykraft.broker.context import ClientContext

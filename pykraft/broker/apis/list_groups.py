@@ -1,7 +1,5 @@
 """ListGroups (16): the groups that this broker coordinates. Needs DESCRIBE on the cluster or on the group."""
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import GroupCoordinator
 from pykraft.broker.registry import handles

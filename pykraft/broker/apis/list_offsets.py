@@ -4,8 +4,6 @@ Version 0 returns a list of offsets, and knows only where segments begin.
 Sources: Partition.fetchOffsetForTimestamp, UnifiedLog.fetchOffsetByTimestamp and legacyFetchOffsetsBefore.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from typing import Final

@@ -3,8 +3,6 @@
 Source: TransactionStateManager.listTransactionStates.
 """
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.patterns.matching import matched
 from pykraft.broker.registry import handles

@@ -3,8 +3,6 @@
 A log directory is only a name and an id. Its reported size is the broker's storage limit. Source: ReplicaManager.scala.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@
 - Needs DESCRIBE on a topic; to create it, CREATE on the cluster or the topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -3,8 +3,6 @@
 In Kafka, version 0 stored them in ZooKeeper. Needs READ on the group and on the topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import repeat
 from typing import Final

@@ -3,8 +3,6 @@
 Needs DELETE on the group and READ on the topic.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.broker.context import ClientContext

@@ -4,8 +4,6 @@ With `require_stable`, an offset that is about to change gets UNSTABLE_OFFSET_CO
 offsets from ZooKeeper. Versions before 8 have a single group, in top-level fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

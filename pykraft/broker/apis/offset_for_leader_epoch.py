@@ -3,8 +3,6 @@
 Source: Partition.lastOffsetForLeaderEpoch.
 """
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.broker.registry import handles
 from pykraft.core.controller.authorizer import AclOperation

@@ -3,8 +3,6 @@
 The five APIs of the share coordinator, which only brokers send, close the connection.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pykraft.broker.context import ClientContext

@@ -5,8 +5,6 @@
 Sources: KafkaApis.handleProduceRequest, ReplicaManager.appendRecords.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """SaslHandshake (17) and SaslAuthenticate (36): authenticates clients, reusing the controller's SASL handlers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pykraft.broker.context import ClientContext

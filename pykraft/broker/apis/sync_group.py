@@ -3,8 +3,6 @@
 Needs READ on the group.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.broker.context import ClientContext

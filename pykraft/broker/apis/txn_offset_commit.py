@@ -3,8 +3,6 @@
 Needs WRITE on the transactional id, and READ on the group and on the topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from itertools import repeat

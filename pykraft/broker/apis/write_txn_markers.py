@@ -3,8 +3,6 @@
 Needs ALTER or CLUSTER_ACTION on the cluster. Source: KafkaApis.handleWriteTxnMarkersRequest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pykraft.broker.context import ClientContext

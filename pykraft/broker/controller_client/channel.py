@@ -1,7 +1,5 @@
 """An in-memory broker's connections to the active controller. Source: NodeToControllerChannelManager.scala."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Forwards admin requests to the controller in an Envelope. Source: ForwardingManager.scala."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The identity of an in-memory broker, and the BrokerRegistration and BrokerHeartbeat requests built from it; no IO."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final

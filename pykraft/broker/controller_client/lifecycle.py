@@ -1,7 +1,5 @@
 """An in-memory broker's registration, heartbeats and controlled shutdown. Source: BrokerLifecycleManager.scala."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """An in-memory broker's Raft observer, which fetches the metadata log. Source: KafkaRaftClient.java."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

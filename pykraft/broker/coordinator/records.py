@@ -1,7 +1,5 @@
 """Helpers for a coordinator's topic: maps keys to partitions, and encodes and decodes version-prefixed messages."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

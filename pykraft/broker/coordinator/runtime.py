@@ -1,7 +1,5 @@
 """The shards of a coordinator: one for each partition of its topic that the broker leads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Protocol
 

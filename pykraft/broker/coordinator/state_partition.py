@@ -1,7 +1,5 @@
 """A partition of a coordinator's topic while this broker leads it: a shard's writes, tasks and timers."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 

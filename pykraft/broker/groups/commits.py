@@ -1,7 +1,5 @@
 """The logic shared by OffsetCommit and TxnOffsetCommit: validate the topics and the member, then write the offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 

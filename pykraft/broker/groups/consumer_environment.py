@@ -1,7 +1,5 @@
 """Gives consumer groups access to their broker's metadata, its clock and each group's settings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pykraft.broker.consumer_group_settings import PROTOCOLS, Settings, group_settings

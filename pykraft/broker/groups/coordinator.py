@@ -1,7 +1,5 @@
 """The group coordinator of a broker: a shard for each partition of `__consumer_offsets` that the broker leads."""
 
-from __future__ import annotations
-
 import trio
 
 from pykraft.broker.context import BrokerServices, ClientContext

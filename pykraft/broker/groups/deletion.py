@@ -1,7 +1,5 @@
 """Deletes committed offsets on request, on topic deletion and on expiry. Also deletes empty groups without offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 

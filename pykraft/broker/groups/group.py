@@ -3,8 +3,6 @@
 The caller passes the time with every event, carries out `take_effects()` after it, and calls `expire` at `deadline_s`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Keeps the earlier states of groups until their changes are replicated; no IO."""
 
-from __future__ import annotations
-
 from collections import deque
 
 

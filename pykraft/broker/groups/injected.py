@@ -1,7 +1,5 @@
 """Raises the errors that fault rules inject into group requests, and makes the group's state consistent with them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The members of a classic group, and the protocol that they agree on. Source: GroupMetadata.scala."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable

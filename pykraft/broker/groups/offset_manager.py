@@ -1,7 +1,5 @@
 """Commits offsets to one partition of `__consumer_offsets`, and keeps `Offsets` in step with that partition."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from pykraft.broker.coordinator.records import KeyAndValue

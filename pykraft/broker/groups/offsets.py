@@ -3,8 +3,6 @@
 Sources: GroupMetadata.scala, OffsetMetadataManager.java.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The records of `__consumer_offsets`. Source: GroupMetadataManager.scala."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The settings of a broker's classic groups."""
 
-from __future__ import annotations
-
 from pykraft.broker.groups.group import GroupSettings
 from pykraft.broker.settings import number
 from pykraft.core.controller.configs.controller_config import ControllerConfig

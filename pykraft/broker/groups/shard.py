@@ -1,7 +1,5 @@
 """Runs the groups of one `__consumer_offsets` partition: stores their changes, sets timers and sends responses."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager

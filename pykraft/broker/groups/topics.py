@@ -1,7 +1,5 @@
 """Resolves and authorizes the topics in requests that commit, fetch or delete offsets."""
 
-from __future__ import annotations
-
 from pykraft.broker.context import ClientContext
 from pykraft.core.controller.authorizer import AclOperation, AclResourceType
 from pykraft.protocol.errors import ErrorCode

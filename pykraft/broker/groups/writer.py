@@ -1,7 +1,5 @@
 """Appends records to a partition of `__consumer_offsets`, and maps write failures to error codes for clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """An in-memory broker's copy of the metadata log, replayed lazily when the metadata is read."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence

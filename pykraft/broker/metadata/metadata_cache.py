@@ -1,7 +1,5 @@
 """Brokers and topics as clients see them through one listener; no IO. Source: KRaftMetadataCache.scala."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 

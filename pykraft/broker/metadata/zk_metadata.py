@@ -1,7 +1,5 @@
 """What UpdateMetadata has told a broker in ZooKeeper mode; no IO. Source: ZkMetadataCache.scala."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

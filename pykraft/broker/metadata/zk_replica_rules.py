@@ -3,8 +3,6 @@
 Source: KafkaApis.scala, ReplicaManager.scala (becomeLeaderOrFollower, stopReplicas) and LogManager.scala (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

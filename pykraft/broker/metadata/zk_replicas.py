@@ -1,7 +1,5 @@
 """The metadata of an in-memory broker in ZooKeeper mode, which the controller sends to it; no IO."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pykraft.broker.metadata.zk_metadata import ZkMetadata

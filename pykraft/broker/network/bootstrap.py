@@ -1,7 +1,5 @@
 """A single bootstrap address in front of all brokers, like a load balancer or a Kubernetes service."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import count
 

@@ -1,7 +1,5 @@
 """The faults that a broker's listener can have, and their effect on each request."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Defines `Exchange`, a request and its response as a broker's listener reports them to its observer callback."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A connection above the quota is not read, and is closed after the throttle time.
 are exempt, because these brokers share their IP address with their clients.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

@@ -1,7 +1,5 @@
 """Routes a client's request to its handler or the controller, and builds error responses. Source: KafkaApis.scala."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Mapping
 from typing import Any

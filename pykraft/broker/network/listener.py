@@ -1,14 +1,12 @@
 """An in-memory broker's listeners: each request passes the injected faults and rules, then goes to its handler."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import trio
 from msgspec.structs import replace
@@ -34,10 +32,8 @@ from pykraft.security.settings import ANONYMOUS, HandshakeAbandonedError, Handsh
 from pykraft.server.network.connection import BadRequestError, Connection, SessionExpiredError
 from pykraft.server.network.listener import BoundListener, Listener
 from pykraft.transport import FrameError, KafkaRequest
-
-if TYPE_CHECKING:
-    from pykraft.broker.network.dispatch import Dispatcher
-    from pykraft.server.network.listener_security import ListenerSecurity
+lazy from pykraft.broker.network.dispatch import Dispatcher
+lazy from pykraft.server.network.listener_security import ListenerSecurity
 
 type Handler = Callable[[Any, int], Awaitable[Message]]
 """Called with a request and its version; returns the response."""

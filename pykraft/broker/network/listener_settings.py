@@ -1,7 +1,5 @@
 """Reads Kafka's settings for a broker's listeners and their TLS and SASL."""
 
-from __future__ import annotations
-
 from pykraft.broker.endpoints import AdditionalListener, ListenerAddress, ListenerSetup
 from pykraft.broker.state import BrokerState
 from pykraft.config.errors import ConfigError
@@ -12,6 +10,7 @@ from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import SecuritySettings
 from pykraft.security.support import check_listener
 from pykraft.server.network.listener_security import ListenerSecurity
+lazy from pykraft.security.unsigned_tokens import unsigned_login
 
 
 def listener_protocols(properties: KafkaConfig) -> dict[str, SecurityProtocol]:
@@ -66,8 +65,6 @@ def set_up_listeners(broker: BrokerState, config: ControllerConfig) -> dict[str,
     if name in secured:
         more = {}
         if properties.get(key) == "OAUTHBEARER" and protocols[name].has_sasl:
-            from pykraft.security.unsigned_tokens import unsigned_login
-
             more["OAUTHBEARER"] = unsigned_login
         setup.peer_security = ClientSecurity(protocols[name], SecuritySettings(properties, name), key, more)
     return securities

@@ -1,7 +1,5 @@
 """The character classes of regular expressions, as predicates on a character."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Callable, Collection
 from functools import cache

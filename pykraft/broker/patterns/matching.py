@@ -1,7 +1,5 @@
 """Matches names against a regular expression without backtracking, by simulating its nondeterministic automaton."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from functools import cache
 from typing import Final

@@ -3,8 +3,6 @@
 Callers only test whether a whole string matches, so capture groups and greediness make no difference.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A request costs time only for the partitions that it lists or that have changed.
 session that ends with its response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from copy import copy
 from itertools import count

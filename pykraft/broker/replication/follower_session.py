@@ -3,8 +3,6 @@
 Sources: AbstractFetcherThread.scala, FetchSessionHandler.java.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple

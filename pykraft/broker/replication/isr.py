@@ -1,7 +1,5 @@
 """Builds the AlterPartition requests with which a leader changes ISRs; no IO."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Sources: LogManager.scala, AssignmentsManager.java, ReplicaManager.handleLogDirFailure.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final

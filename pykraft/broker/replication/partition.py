@@ -3,8 +3,6 @@
 Sources: Partition.scala, Replica.scala, AbstractFetcherThread.scala.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Sources: ReplicaManager.readFromLog, DelayedFetch.scala, RackAwareReplicaSelector.java.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

@@ -1,11 +1,10 @@
 """A broker's connections to the inter-broker listeners of the cluster, its own included."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+lazy import ssl
 
 import trio
 
@@ -19,10 +18,6 @@ from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.message import Message
 from pykraft.security.tls import connect_tls
 from pykraft.transport import Connection, log_in, next_login_s, open_stream
-
-if TYPE_CHECKING:
-    import ssl
-
 
 OWN_CONNECTIONS: Final[set[str]] = set()
 """The local `host:port` of each open connection from a broker of this process to another."""

@@ -1,7 +1,5 @@
 """Replication on a broker: its followers fetch from their leaders. Source: ReplicaFetcherThread.scala."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The replicas of an in-memory broker that serves clients. Source: ReplicaManager.scala."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial

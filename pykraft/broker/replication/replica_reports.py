@@ -1,7 +1,5 @@
 """Sends the ISR changes that a broker's leaders propose to the controller. Source: AlterPartitionManager.scala."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Final
 

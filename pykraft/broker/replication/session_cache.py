@@ -1,7 +1,5 @@
 """The fetch sessions of a broker, by id; no IO. Sources: FetchManager and FetchSessionCache in FetchSession.scala."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The throttle of a broker's replication as leader or as follower; no IO. Source: ReplicationQuotaManager.scala."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Mapping
 from typing import Literal

@@ -1,7 +1,5 @@
 """Reads a log as a consumer with isolation.level=read_committed does; no IO."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Sources: LogCleaner.scala, LogCleanerManager.scala, MemoryRecords.filterTo, KIP-534.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Source: clients/.../common/compress.
 """
 
-from __future__ import annotations
-
 import mmap
 import zlib
 from enum import IntEnum

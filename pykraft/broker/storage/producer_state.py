@@ -3,8 +3,6 @@
 Sources: ProducerStateEntry.java, ProducerAppendInfo.java, VerificationStateEntry.java.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field

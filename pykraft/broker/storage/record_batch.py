@@ -3,8 +3,6 @@
 Unlike the batches of the metadata log in `pykraft.core.log.batch`, they have keys, timestamps and compression.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Sources: UnifiedLog.scala, LeaderEpochFileCache.java.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Computes the log start offset under retention.ms and retention.bytes; no IO. Source: UnifiedLog.deleteOldSegments."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pykraft.broker.storage.log_validator import LogConfig

@@ -3,8 +3,6 @@
 Sources: LogSegment.java, LogSegments.java.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
 

@@ -3,8 +3,6 @@
 Sources: ProducerStateManager.java, TransactionIndex.java.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """The transaction coordinator of a broker: a shard for each partition of `__transaction_state` that it leads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import Final

@@ -3,8 +3,6 @@
 Sources: TransactionMarkerChannelManager.scala, TransactionMarkerRequestCompletionHandler.scala.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Final
 

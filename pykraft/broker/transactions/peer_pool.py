@@ -1,7 +1,5 @@
 """Connections to the brokers of the cluster that stay open from one request to the next."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress

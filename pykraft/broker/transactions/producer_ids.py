@@ -1,7 +1,5 @@
 """The producer ids that a broker hands out. Source: ProducerIdManager.scala."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import trio

@@ -1,7 +1,5 @@
 """The records of `__transaction_state`; no IO. Source: TransactionLog.scala."""
 
-from __future__ import annotations
-
 from pykraft.broker.coordinator.records import KeyAndValue, decode_versioned, encode_versioned
 from pykraft.broker.transactions.transaction import State, Transaction
 from pykraft.common.partitions import by_topic

@@ -1,7 +1,5 @@
 """The transactions of one partition of `__transaction_state`: their writes, their markers and their timers."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Collection

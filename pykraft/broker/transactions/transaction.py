@@ -3,8 +3,6 @@
 Sources: TransactionMetadata.scala, TransactionCoordinator.scala, KIP-98, KIP-360, KIP-890.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, IntEnum, auto
 from typing import Any, Final, NamedTuple

@@ -5,8 +5,6 @@ To change an id's state, the caller computes the next state with a method of `Tr
 sends the markers, and writes the result of `Transaction.complete` in the same way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ also adds the partition to the transaction.
 Sources: ReplicaManager.handleProduceAppend, AddPartitionsToTxnManager.scala.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

@@ -1,11 +1,11 @@
 """`pykraft chaos`: runs an application against a cluster with faults, and reports problems such as lost records."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os
 from pathlib import Path
+
+lazy import trio
 
 from pykraft.chaos.evidence import KINDS
 from pykraft.cli.cluster import cluster_options, prepare
@@ -13,6 +13,8 @@ from pykraft.cli.controller import key_value
 from pykraft.cli.shared.argument_types import seconds
 from pykraft.cli.shared.common import UsageError, json_option, list_ungrouped_last
 from pykraft.common.path_checks import is_dir
+lazy from pykraft.cli.chaos.process import run_all
+lazy from pykraft.cli.shared.pipes import children_never_lose_their_reader
 
 SHIPPED = Path(__file__).parents[2] / "chaos" / "schedules"
 RUNS_MAX = 1000
@@ -153,10 +155,5 @@ def run(options: argparse.Namespace) -> int:
     prepare(options)
     if "PYKRAFT_LOG" not in os.environ:  # A killed broker that returns within its session is refused at first.
         logging.getLogger("pykraft.server.refusals").setLevel(logging.ERROR)
-    import trio
-
-    from pykraft.cli.chaos.process import run_all
-    from pykraft.cli.shared.pipes import children_never_lose_their_reader
-
     with children_never_lose_their_reader():
         return trio.run(run_all, options)

@@ -1,7 +1,5 @@
 """Carries out `pykraft chaos`: starts a cluster and the application for each run, and prints the results."""
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

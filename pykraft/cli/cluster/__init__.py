@@ -1,7 +1,5 @@
 """`pykraft cluster`: runs controllers and in-memory brokers in one process, until SIGTERM or SIGINT."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os
@@ -11,11 +9,15 @@ from importlib import import_module
 from pathlib import Path
 from typing import NamedTuple
 
+lazy import trio
+
 from pykraft.cli.cluster.from_log import from_log_options, shape_of
 from pykraft.cli.controller import key_value
 from pykraft.cli.shared.argument_types import byte_count
 from pykraft.cli.shared.common import DONE, UsageError, host_port, json_option, set_up_logging
 from pykraft.server.event_loop import favour_event_loop, importing
+lazy from pykraft.cli.cluster.output import Output
+lazy from pykraft.cli.cluster.process import serve
 
 
 class Topic(NamedTuple):
@@ -212,11 +214,6 @@ def prepare(options: argparse.Namespace) -> None:
 def run(options: argparse.Namespace) -> int:
     """Run the cluster until SIGTERM or SIGINT, and return 0. If the cluster fails earlier, raise its error."""
     prepare(options)
-    import trio
-
-    from pykraft.cli.cluster.output import Output
-    from pykraft.cli.cluster.process import serve
-
     with closing(Output(sys.stdout.buffer, as_json=options.json)) as emit:
         trio.run(serve, options, emit)
     return DONE

@@ -1,15 +1,13 @@
 """The option --from-log of `pykraft cluster`, and those that go with it."""
 
-from __future__ import annotations
-
 import argparse
 import re
-from typing import TYPE_CHECKING
 
 from pykraft.cli.shared.common import UsageError, client_security, command_config_option
-
-if TYPE_CHECKING:
-    from pykraft.testing.clusters.from_log.shape import Shape
+lazy from pykraft.cli.log.common import log_path
+lazy from pykraft.common.progress import Bar
+lazy from pykraft.testing.clusters.from_log.shape import Shape
+lazy from pykraft.testing.clusters.from_log.source import controller_addresses, recorded_state
 
 
 def from_log_options(parser: argparse.ArgumentParser) -> None:
@@ -44,11 +42,6 @@ def shape_of(options: argparse.Namespace) -> Shape | None:
             if getattr(options, name):
                 raise UsageError(f"--{name.replace('_', '-')} is for --from-log: give that, too")
         return None
-    from pykraft.cli.log.common import log_path
-    from pykraft.common.progress import Bar
-    from pykraft.testing.clusters.from_log.shape import Shape
-    from pykraft.testing.clusters.from_log.source import controller_addresses, recorded_state
-
     if bool(options.from_log) == bool(options.bootstrap_controller):
         raise UsageError("give either --from-log LOG or --bootstrap-controller")
     if options.racks or options.brokers is not None or options.broker_ids:

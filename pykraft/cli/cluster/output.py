@@ -1,7 +1,5 @@
 """The stdout of `pykraft cluster`: how to connect, and then the events."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, BinaryIO, Final
 

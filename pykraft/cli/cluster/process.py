@@ -1,7 +1,5 @@
 """Runs the cluster of `pykraft cluster`, with its request journal, HTTP control interface and web UI."""
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 from collections.abc import Awaitable, Callable
@@ -22,6 +20,10 @@ from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.testing.clusters.cluster_handle import Cluster, faults_of
 from pykraft.testing.clusters.cluster_topics import StartTopic
+lazy from pykraft.testing.http.brokers import BROKERS
+lazy from pykraft.testing.http.records import RECORDS
+lazy from pykraft.testing.http.serve import ControlSettings, open_control
+lazy from pykraft.toolkit.ui.page_process import run_with_pages
 
 CHECK_INTERVAL_S: Final = 1.0
 
@@ -55,8 +57,6 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cl
         if options.ui is None:
             await run(emit)
         else:
-            from pykraft.toolkit.ui.page_process import run_with_pages
-
             await run_with_pages(
                 "pykraft",
                 options.ui,
@@ -88,10 +88,6 @@ async def _run(
         with planned_rules(options.faults, cluster.rules):
             async with trio.open_nursery() as nursery:
                 if options.control:
-                    from pykraft.testing.http.brokers import BROKERS
-                    from pykraft.testing.http.records import RECORDS
-                    from pykraft.testing.http.serve import ControlSettings, open_control
-
                     control = await open_control(ControlSettings(options.control.host, options.control.port, token))
                     nursery.start_soon(partial(control.serve, cluster, BROKERS, RECORDS, started=started))
                     reported = control.reported

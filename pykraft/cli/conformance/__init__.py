@@ -1,7 +1,5 @@
 """`pykraft conformance`: tests any implementation of a KRaft controller, a broker or the client protocol."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`pykraft conformance broker`: tests a broker, with pykraft as its controller."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import sys

@@ -1,7 +1,5 @@
 """`pykraft conformance list`: prints the test cases."""
 
-from __future__ import annotations
-
 import argparse
 
 import msgspec

@@ -1,7 +1,5 @@
 """The arguments that the conformance suites share."""
 
-from __future__ import annotations
-
 import argparse
 import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`pykraft conformance controller`: tests a running KRaft controller."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from dataclasses import replace

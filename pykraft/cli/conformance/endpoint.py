@@ -1,7 +1,5 @@
 """`pykraft conformance endpoint`: tests anything that speaks Kafka's client protocol."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 from threading import Event

@@ -1,7 +1,5 @@
 """`pykraft conformance matrix`: compares several reports."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`pykraft conformance replay`: sends the recorded requests of a case again."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Source: KafkaDockerWrapper.scala, docker/resources/common-scripts/configure and configureDefaults.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

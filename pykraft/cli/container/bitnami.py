@@ -3,8 +3,6 @@
 Source: libkafka.sh and kafka-env.sh of the images for Kafka 4.0 and 4.3.
 """
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads a controller's configuration from environment variables, as Apache's or Bitnami's Kafka image does."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 from pathlib import Path

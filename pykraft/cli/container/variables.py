@@ -1,7 +1,5 @@
 """The environment of a container, with a record of the variables that took effect."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

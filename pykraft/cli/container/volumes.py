@@ -1,7 +1,5 @@
 """Chooses the data directory in the container image."""
 
-from __future__ import annotations
-
 import logging
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`pykraft controller`: runs a controller until SIGTERM or SIGINT."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os
@@ -10,23 +8,33 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, nullcontext
 from functools import partial
+from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy import trio
 
 from pykraft.cli.shared.common import CANNOT_RUN, DONE, UsageError, host_port, set_up_logging
 from pykraft.common.user_files import read_text
 from pykraft.errors import is_expected, root_causes
 from pykraft.gate import KilledError
 from pykraft.server.event_loop import favour_event_loop, importing
+lazy from pykraft.cli.controller import settings as node_settings
+lazy from pykraft.cli.controller.quorum import quorum_of
+lazy from pykraft.cli.controller.settings import with_control_variables
+lazy from pykraft.cli.shared.signals import until_signal
+lazy from pykraft.core.controller.configs.controller_config import ControllerConfig
+lazy from pykraft.journal.file import JournalFile
+lazy from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
+lazy from pykraft.server.events import Emit, EventWriter, with_ready
+lazy from pykraft.server.gated_node import run_gated_node
+lazy from pykraft.server.node import Node, run_node
+lazy from pykraft.server.settings import NodeSettings
+lazy from pykraft.testing.controllers.controller_handle import Controller
+lazy from pykraft.testing.controllers.quorum_handle import Quorum
+lazy from pykraft.testing.http.serve import ControlSettings, serve_handle
+lazy from pykraft.toolkit.ui.page_process import run_with_pages
 
-if TYPE_CHECKING:
-    from pykraft.core.controller.configs.controller_config import ControllerConfig
-    from pykraft.journal.journal import Journal
-    from pykraft.server.events import Emit
-    from pykraft.server.node import Node
-    from pykraft.server.settings import NodeSettings
-
-    Configure = Callable[[argparse.Namespace, Mapping[str, str]], tuple[ControllerConfig, NodeSettings]]
+type Configure = Callable[[argparse.Namespace, Mapping[str, str]], tuple[ControllerConfig, NodeSettings]]
 
 log = logging.getLogger("pykraft")
 
@@ -209,17 +217,13 @@ def run(options: argparse.Namespace, configure: Configure | None = None) -> int:
     """
     favour_event_loop()
     with importing():
-        import trio
-
-        import pykraft.cli.controller.settings
-        import pykraft.server.node  # every run needs it; see `_serve`
-        from pykraft.server.events import EventWriter
-
+        import_module("pykraft.cli.controller.settings")
+        import_module("pykraft.server.node")  # Every run needs it; see `_serve`.
     set_up_logging()
     emit = EventWriter(sys.stdout.buffer)
     failed = False
     try:
-        trio.run(_main, options, configure or pykraft.cli.controller.settings.configure, emit)
+        trio.run(_main, options, configure or node_settings.configure, emit)
     except* KilledError:
         os.kill(os.getpid(), signal.SIGKILL)  # The parent process must see the crash that the rule injects.
     except* Exception as errors:
@@ -231,9 +235,6 @@ def run(options: argparse.Namespace, configure: Configure | None = None) -> int:
 
 
 async def _main(options: argparse.Namespace, configure: Configure, emit: Emit) -> None:
-    from pykraft.cli.controller.settings import with_control_variables
-    from pykraft.cli.shared.signals import until_signal
-
     options = with_control_variables(options, os.environ)
     config, settings = configure(options, os.environ)
     if config.like_kafka:
@@ -248,26 +249,17 @@ async def _main(options: argparse.Namespace, configure: Configure, emit: Emit) -
 async def _serve(options: argparse.Namespace, config: ControllerConfig, settings: NodeSettings, emit: Emit) -> None:
     """Run the controller. Modules for faults, the journal and the UI are imported only if the options need them."""
     if not (options.faults or options.journal or options.control or options.ui or options.controllers is not None):
-        from pykraft.server.node import run_node
-
         await run_node(config, settings, emit)
         return
-    from pykraft.journal.file import JournalFile
-    from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
-
     with closing(JournalFile(options.journal, "controller")) if options.journal else nullcontext() as sink:
         journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
         nodes = [(settings, config)]
         if options.controllers is not None:
-            from pykraft.cli.controller.quorum import quorum_of
-
             nodes = quorum_of(options, config, settings)
         run_node_with = partial(_run_nodes, options, nodes, journal)
         if options.ui is None:
             await run_node_with(emit)
             return
-        from pykraft.toolkit.ui.page_process import run_with_pages
-
         await run_with_pages("pykraft", options.ui, journal, run_node_with, emit)
 
 
@@ -281,14 +273,8 @@ async def _run_nodes(
     """Run nodes with fault rules and a journal. `on_start` gets each node after each of its starts."""
     settings, config = nodes[0]
     if options.control is None and options.controllers is None:
-        from pykraft.server.gated_node import run_gated_node
-
         await run_gated_node(config, settings, options.faults, journal, emit, on_start)
         return
-    from pykraft.server.events import with_ready
-    from pykraft.testing.controllers.controller_handle import Controller
-    from pykraft.testing.controllers.quorum_handle import Quorum
-    from pykraft.testing.http.serve import ControlSettings, serve_handle
 
     def make(emit: Emit) -> Controller | Quorum:
         if options.controllers is None:

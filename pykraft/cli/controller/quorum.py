@@ -1,7 +1,5 @@
 """`pykraft controller --controllers N`: derives the nodes of a quorum from the configuration of its first node."""
 
-from __future__ import annotations
-
 import argparse
 import random
 from typing import Final

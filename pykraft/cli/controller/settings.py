@@ -1,7 +1,5 @@
 """Combines the file, the variables and the options of `pykraft controller`; the later ones take precedence."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 from collections.abc import Mapping

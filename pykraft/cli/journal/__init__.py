@@ -1,7 +1,5 @@
 """`pykraft journal`: reads the files that `controller --journal` and `record` write."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

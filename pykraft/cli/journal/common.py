@@ -1,7 +1,5 @@
 """Shared by the subcommands of `pykraft journal`: the file argument, filters and output."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Collection, Iterator, Sequence

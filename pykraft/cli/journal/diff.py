@@ -1,7 +1,5 @@
 """`pykraft journal diff`: compares the requests and responses in two journals."""
 
-from __future__ import annotations
-
 import argparse
 
 import msgspec

@@ -1,7 +1,5 @@
 """`pykraft journal replay`: sends recorded requests to another controller, and compares the responses."""
 
-from __future__ import annotations
-
 import argparse
 
 import msgspec

@@ -1,7 +1,5 @@
 """`pykraft journal show`, `follow` and `stats`."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

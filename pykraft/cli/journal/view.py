@@ -1,7 +1,5 @@
 """`pykraft journal view`: shows recorded requests and responses in a web browser."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """`pykraft log`: reads metadata logs, recorded or live."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

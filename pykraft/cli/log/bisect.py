@@ -1,7 +1,5 @@
 """`pykraft log bisect`: finds the metadata record after which a given command fails."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

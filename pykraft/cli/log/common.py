@@ -1,7 +1,5 @@
 """Arguments that the subcommands of `pykraft log` share."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re
@@ -20,6 +18,8 @@ from pykraft.common.written_files import naming
 from pykraft.toolkit.log.files.archives import private_directory
 from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.log.origins import set_origin
+lazy from pykraft.cli.log.live import fetched
+lazy from pykraft.cli.shared.cluster_common import addresses
 
 LOG_HELP = (
     "a segment, a snapshot, a directory with one metadata log in or below it, an archive of these, or the text of"
@@ -61,8 +61,6 @@ def quorum_options(parser: argparse.ArgumentParser, *, required: bool = False) -
 
 
 def _addresses(text: str) -> list[str]:
-    from pykraft.cli.shared.cluster_common import addresses  # It imports the network code.
-
     return addresses(text)
 
 
@@ -89,8 +87,6 @@ def paths(options: argparse.Namespace, given: Sequence[Path] | None, *, has_hist
     """
     if not is_live(options, given or ()):
         return given or ()
-    from pykraft.cli.log.live import fetched
-
     return [fetched(options, has_history=has_history).copy.directory]
 
 

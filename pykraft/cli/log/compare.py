@@ -1,7 +1,5 @@
 """`pykraft log compare`: finds the most advanced copy of a metadata log, and where copies diverge."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Sequence
 from typing import Final

@@ -1,11 +1,10 @@
 """`pykraft log diagnose`: reports a cluster's problems from its metadata log."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 
 import msgspec
+lazy import trio
 
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
@@ -21,6 +20,11 @@ from pykraft.toolkit.log.diagnosis.report import Diagnosis, diagnose
 from pykraft.toolkit.log.diagnosis.split import with_splits
 from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.log.records.formatting import BAD, WARN, clock
+lazy from pykraft.cli.log.live import fetched
+lazy from pykraft.client.live_log import LeaderlessQuorumError
+lazy from pykraft.client.quorum import NodeRequestError
+lazy from pykraft.toolkit.log.diagnosis.controller_views import controller_views
+lazy from pykraft.toolkit.log.diagnosis.voter_watch import watch_voters
 
 TOPICS_SHOWN_MAX: Final = 10
 PARTITIONS_SHOWN_MAX: Final = 12
@@ -82,10 +86,6 @@ def _of_log(log: StoredLog, options: argparse.Namespace, described: PartitionDat
 
 
 def _of_quorum(options: argparse.Namespace) -> Diagnosis:
-    import trio  # Imported here, since reading a path needs no network code.
-
-    from pykraft.toolkit.log.diagnosis.controller_views import controller_views
-
     if options.until is not None or len(options.bootstrap_controller) == 1:
         return _of_leader(options)
     views = trio.run(controller_views, options.bootstrap_controller, client_security(options))
@@ -94,13 +94,6 @@ def _of_quorum(options: argparse.Namespace) -> Diagnosis:
 
 
 def _of_leader(options: argparse.Namespace) -> Diagnosis:
-    import trio
-
-    from pykraft.cli.log.live import fetched
-    from pykraft.client.live_log import LeaderlessQuorumError
-    from pykraft.client.quorum import NodeRequestError
-    from pykraft.toolkit.log.diagnosis.voter_watch import watch_voters
-
     try:
         live, described, doubts = fetched(options), None, []
     except LeaderlessQuorumError as error:

@@ -1,7 +1,5 @@
 """`pykraft log dump`: prints the records of a metadata log as kafka-dump-log does, or as JSON."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """`pykraft log edit`: copies a metadata log with records dropped, remapped or anonymised."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

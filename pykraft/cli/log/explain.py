@@ -1,7 +1,5 @@
 """`pykraft log explain`: prints a record batch field by field, with its bytes."""
 
-from __future__ import annotations
-
 import argparse
 
 from pykraft.cli.log.common import log_argument

@@ -1,7 +1,5 @@
 """`pykraft log export`: writes a Parquet table for each type of metadata record."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from pathlib import Path

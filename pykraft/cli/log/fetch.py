@@ -1,7 +1,5 @@
 """`pykraft log fetch`: saves a copy of a running quorum's metadata log."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections import deque

@@ -1,7 +1,5 @@
 """`pykraft log follow`: prints metadata changes as they happen."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from contextlib import ExitStack, suppress
@@ -20,6 +18,7 @@ from pykraft.toolkit.log.files.reader import BatchLocation, StoredLog
 from pykraft.toolkit.log.timeline.follow import Wait, follow
 from pykraft.toolkit.log.timeline.history import Selection
 from pykraft.toolkit.log.timeline.points import Window, end_of
+lazy from pykraft.cli.log.live import fetched
 
 LOOK_INTERVAL_S: Final = 0.1
 
@@ -63,8 +62,6 @@ def run_follow(options: argparse.Namespace) -> int:
 
 
 def _quorum(options: argparse.Namespace, stack: ExitStack) -> tuple[StoredLog, Wait]:
-    from pykraft.cli.log.live import fetched
-
     live = fetched(options, has_history=options.start is not None)
 
     def wait(place: BatchLocation | None) -> None:

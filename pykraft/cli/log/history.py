@@ -1,7 +1,5 @@
 """`pykraft log history`: prints the changes in a metadata log."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from typing import Final

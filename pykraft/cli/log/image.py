@@ -1,7 +1,5 @@
 """`pykraft log image` and `pykraft log diff`."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Copies the log of the running quorum at --bootstrap-controller. Imported only when that option is given."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The options --from and --until of the commands that answer questions about a log."""
 
-from __future__ import annotations
-
 import argparse
 import re
 

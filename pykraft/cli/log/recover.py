@@ -1,7 +1,5 @@
 """`pykraft log recover`: rebuilds a controller's data directory after a quorum has lost its majority."""
 
-from __future__ import annotations
-
 import argparse
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`pykraft log schedule`: turns a recorded incident into a schedule of faults for `pykraft chaos`."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,13 +1,12 @@
 """`pykraft log serve`: replays a recorded metadata log to live brokers."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 
 from pykraft.cli.log.common import log_argument, skip_unknown_option, until_option
 from pykraft.cli.log.edit import mapping_options
 from pykraft.cli.shared.common import DONE, UsageError, host_port, in_trio, set_up_logging
+lazy from pykraft.cli.log.serve_process import serve
 
 
 def add_serve(parser: argparse.ArgumentParser) -> None:
@@ -86,8 +85,6 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
 
 async def run_serve(options: argparse.Namespace) -> int:
     """Serve the log until SIGTERM or SIGINT."""
-    from pykraft.cli.log.serve_process import serve
-
     set_up_logging()
     if options.pace is not None and not options.pace > 0:
         raise UsageError(f"--pace {options.pace}: must be above 0")

@@ -1,7 +1,5 @@
 """Runs the replay of `pykraft log serve`, with its request journal, HTTP control interface and web UI."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import math
@@ -30,6 +28,7 @@ from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.log.timeline import lookup
 from pykraft.toolkit.log.timeline.points import end_of
 from pykraft.toolkit.replay.server import ReplaySettings
+lazy from pykraft.toolkit.ui.page_process import run_with_pages
 
 NO_CLUSTER_ID: Final = (
     "Found no meta.properties with a cluster id for %s, so the replay has a new id, which its first event gives. For"
@@ -82,8 +81,6 @@ async def serve(options: argparse.Namespace) -> None:
             if options.ui is None:
                 nursery.start_soon(run, emit)
             else:
-                from pykraft.toolkit.ui.page_process import run_with_pages
-
                 nursery.start_soon(run_with_pages, "replay", options.ui, journal, run, emit)
 
 

@@ -1,7 +1,5 @@
 """`pykraft log stats`: counts the records and bytes of a metadata log."""
 
-from __future__ import annotations
-
 import argparse
 from itertools import groupby
 from typing import Final

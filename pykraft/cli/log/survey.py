@@ -1,7 +1,5 @@
 """`pykraft log survey`: summarizes a stopped node's disks in a file for `pykraft log recover`."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

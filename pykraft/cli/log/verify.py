@@ -1,7 +1,5 @@
 """`pykraft log verify`: checks every CRC, offset, epoch and record of a metadata log."""
 
-from __future__ import annotations
-
 import argparse
 
 from pykraft.cli.log.common import log_argument, opened, print_json

@@ -1,7 +1,5 @@
 """`pykraft log view`: shows a cluster's history in a web browser."""
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 from functools import partial

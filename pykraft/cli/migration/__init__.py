@@ -3,8 +3,6 @@
 Each module has one subcommand or a small group, and is imported only when one of them runs.
 """
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`pykraft migration agent`: runs on each node's host, for a migration without a central machine."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import signal

@@ -1,7 +1,5 @@
 """`pykraft migration finalize`: finalizes a migration, or checks whether that is possible."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from functools import partial

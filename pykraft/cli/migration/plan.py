@@ -1,7 +1,5 @@
 """`pykraft migration plan`: writes a migration plan and the controllers' files for a cluster."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

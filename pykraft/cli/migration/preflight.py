@@ -1,7 +1,5 @@
 """`pykraft migration preflight`: checks whether a migration can begin."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections import Counter

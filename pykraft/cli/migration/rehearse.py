@@ -1,7 +1,5 @@
 """`pykraft migration rehearse`: migrates a local copy of a cluster's metadata."""
 
-from __future__ import annotations
-
 import argparse
 from functools import partial
 from pathlib import Path

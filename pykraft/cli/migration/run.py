@@ -1,7 +1,5 @@
 """`pykraft migration run` and `rollback`: migrate the cluster of a plan, and roll the migration back."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

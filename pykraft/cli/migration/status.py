@@ -1,7 +1,5 @@
 """`pykraft migration status` and `wait`: show the stages of a migration, and wait for one."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections.abc import AsyncIterator

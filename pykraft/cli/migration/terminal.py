@@ -1,7 +1,5 @@
 """Timestamped output for `migration run`, `rollback` and `agent`, and signal handling that lets a restart finish."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import AsyncIterator, Collection

@@ -3,8 +3,6 @@
 A value with a unit, such as `10m`, is rejected, and the error shows the plain number to use instead.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections.abc import Mapping

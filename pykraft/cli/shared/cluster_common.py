@@ -1,7 +1,5 @@
 """Shared options for reaching ZooKeeper and controllers, with helpers that connect and read the metadata image."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """Colours lines of output on a terminal, unless NO_COLOR is set."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Final

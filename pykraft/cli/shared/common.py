@@ -3,8 +3,6 @@
 Every command pays for the imports of this module, so those that only some commands need are inside the functions.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os
@@ -15,7 +13,9 @@ from contextlib import contextmanager
 from importlib import import_module
 from itertools import zip_longest
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
+
+lazy import trio
 
 from pykraft.cli.shared import usage_advice
 from pykraft.cli.shared.termination import terminated_as_interrupted
@@ -23,9 +23,8 @@ from pykraft.common.address import AddressError, HostPort
 from pykraft.common.terminal import GuardedBytes, guarded_output, one_line
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.errors import PykraftError, is_expected, root_causes
-
-if TYPE_CHECKING:
-    from pykraft.security.client import ClientSecurity
+lazy from pykraft.security.client import ClientSecurity
+lazy from pykraft.server.events import LogHandler
 
 DONE: Final = 0
 CHECK_FAILED: Final = 1
@@ -99,8 +98,6 @@ def set_up_logging() -> None:
 
     Raises UsageError for an unknown level.
     """
-    from pykraft.server.events import LogHandler
-
     level = os.environ.get("PYKRAFT_LOG", "INFO")
     if level.upper() not in LEVELS:
         raise UsageError(f"PYKRAFT_LOG={level}: use one of {', '.join(LEVELS)}")
@@ -221,8 +218,6 @@ def in_trio(command: Callable[[argparse.Namespace], Awaitable[int]]) -> Callable
     """Turn an async command into a blocking function that runs it with `trio.run`."""
 
     def run_it(options: argparse.Namespace) -> int:
-        import trio
-
         return trio.run(command, options)
 
     return run_it
@@ -262,8 +257,6 @@ def client_security(options: argparse.Namespace) -> ClientSecurity | None:
     """Return the security settings of --command-config; None for PLAINTEXT. Raises PykraftError."""
     if options.command_config is None:
         return None
-    from pykraft.security.client import ClientSecurity
-
     return ClientSecurity.of_client(KafkaConfig.read(options.command_config))
 
 

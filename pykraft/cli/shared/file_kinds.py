@@ -1,7 +1,5 @@
 """Detects the kind of an input file, so that an error can point out that the user passed the wrong kind."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

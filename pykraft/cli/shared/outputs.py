@@ -1,7 +1,5 @@
 """Refuses a command line on which an output would replace an input, before the command runs."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -4,8 +4,6 @@ By default the rest of the output is discarded (see `GuardedBytes`), so the comm
 usual exit code.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import select

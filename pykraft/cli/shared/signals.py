@@ -1,7 +1,5 @@
 """Runs the tasks of a command that serves until it is stopped."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Handles termination signals, so that a command can stop its child processes and remove its temporary files."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

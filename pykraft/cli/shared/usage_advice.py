@@ -1,7 +1,5 @@
 """Builds helpful error messages for an invalid command line, from the parser's argument definitions."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import shlex

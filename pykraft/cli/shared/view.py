@@ -1,7 +1,5 @@
 """Shared by `log view` and `journal view`: serves a page and opens it in a browser, or exports it."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fits text to the width of the terminal. Output to a pipe or a file is never wrapped, so `grep` sees whole lines."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

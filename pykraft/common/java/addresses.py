@@ -1,7 +1,5 @@
 """The IP addresses that java.net.InetAddress.getByName reads without looking up a name."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, NamedTuple

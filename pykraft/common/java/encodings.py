@@ -1,7 +1,5 @@
 """The decoders java.util.Base64 and java.net.URLDecoder."""
 
-from __future__ import annotations
-
 import base64
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Java's hash of a string, and the order in which a HashMap returns string keys."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection
 from typing import Final

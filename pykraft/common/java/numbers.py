@@ -1,7 +1,5 @@
 """Numbers as Java parses, converts and prints them."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Final

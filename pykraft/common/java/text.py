@@ -1,7 +1,5 @@
 """The methods of java.lang.String whose results differ from those of Python's `str`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _TRIMMED: Final = "".join(map(chr, range(ord(" ") + 1)))

@@ -1,7 +1,5 @@
 """The paths that ZooKeeper accepts. Source: org.apache.zookeeper.common.PathUtils."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -21,8 +21,6 @@ These invariants hold:
 Read `target`, and then the group `heartbeats`.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Final
 

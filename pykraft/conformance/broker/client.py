@@ -1,7 +1,5 @@
 """A Kafka client of the broker under test."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from typing import Any

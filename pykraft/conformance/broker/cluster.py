@@ -1,7 +1,5 @@
 """The cluster around the broker under test: two peer brokers, and more ways to reach the controller."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AsyncExitStack
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """B-CON: controller discovery and API version negotiation."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """B-DIR: brokers with several log directories."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ A duty is checked in two steps. Its `prepare` function brings the partitions int
 and returns the check for the time after the loss. The peer broker replicates nothing meanwhile, and no ISR changes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """B-LDR: controller failover, to a leader with a higher epoch."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """Edits metadata Fetch responses, to control the records and the high watermark that the broker under test sees."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """B-FWD: forwarding of client requests to the controller."""
 
-from __future__ import annotations
-
 from functools import partial
 from ipaddress import ip_address
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """B-HB: the heartbeats of a broker."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A case checks its cells of the table together. It creates a topic for each loss,
 and then looks at their effects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import StrEnum
 from typing import Final

@@ -1,7 +1,5 @@
 """B-APP: how a broker applies metadata, as its clients see it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """B-FET: how a broker reads the metadata log."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Faults ("mutants") that test the suite itself: they alter a correct broker's traffic so that it looks faulty."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pykraft.conformance.broker.records import instead_of

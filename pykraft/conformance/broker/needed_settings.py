@@ -4,8 +4,6 @@ A broker with another configuration format has to get them from its user, so the
 names a setting with `Broker.depending_on` where another value can make it fail.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

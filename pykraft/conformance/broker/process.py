@@ -1,7 +1,5 @@
 """Starts and stops the broker under test."""
 
-from __future__ import annotations
-
 import math
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """B-PID: producer id allocation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Rewrites the metadata records in the Fetch responses that the broker under test receives."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Makes proxies act as voters, and moves the quorum's leadership among them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """B-REG: the registration of a broker."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """B-ISR: the AlterPartition requests of a partition leader, and when the leader acknowledges records."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager

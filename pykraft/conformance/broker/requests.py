@@ -1,7 +1,5 @@
 """The requests between the broker under test and its controller, as the controller's journal has them."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterator
 from functools import partial

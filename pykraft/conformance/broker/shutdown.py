@@ -1,7 +1,5 @@
 """B-SHD: the controlled shutdown of a broker, and the restart after it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """B-SNP: how a new broker fetches a metadata snapshot when the log no longer starts at offset 0."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from itertools import cycle

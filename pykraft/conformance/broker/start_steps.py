@@ -3,8 +3,6 @@
 Source: BrokerServer.startup, KafkaServer.startup, BrokerLifecycleManager and KafkaRaftClient.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import Any, Final, NamedTuple

@@ -5,8 +5,6 @@ fault that a case has injected is no refusal. The broker is stuck once the same 
 silent broker is never stuck, because it may be working; its caller has a limit for that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple

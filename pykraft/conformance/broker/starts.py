@@ -5,8 +5,6 @@ only warns, so does the next. In ZooKeeper mode, the group Z-REG has to precede 
 takes the later steps after that group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Controls the lifecycle of the broker under test, injects faults, and waits for the broker's requests."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress

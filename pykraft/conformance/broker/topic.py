@@ -1,7 +1,5 @@
 """Creates test topics, and checks their Metadata, Produce and Fetch responses at the broker under test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, count, groupby

@@ -1,7 +1,5 @@
 """Finds the topic configs that the suite must set because the broker under test has other defaults than Kafka."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pykraft.conformance.broker.client import BrokerClient

@@ -1,7 +1,5 @@
 """The requests and responses of a broker case."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import attrgetter
 

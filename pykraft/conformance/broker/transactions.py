@@ -1,7 +1,5 @@
 """B-BAT: metadata transactions, which a broker applies atomically."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """B-FLT: an unreliable connection to the controller."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

@@ -24,8 +24,6 @@ These invariants hold:
 Read `pykraft.conformance.case`, the short group `producer_ids`, and `target` first.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Final
 

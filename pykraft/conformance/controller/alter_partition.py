@@ -1,7 +1,5 @@
 """C-ISR: AlterPartition, with which partition leaders change the ISR."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import cycle, pairwise, permutations, product

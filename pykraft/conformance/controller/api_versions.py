@@ -1,7 +1,5 @@
 """C-AV: ApiVersions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Decodes the target's record batches leniently, so that one irregularity fails only one case."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Brokers that register with the controller under test, and send only what a case makes them send."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

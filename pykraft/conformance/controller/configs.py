@@ -1,7 +1,5 @@
 """C-CFG: configs, quotas, SCRAM credentials and ACLs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from functools import partial

@@ -1,7 +1,5 @@
 """C-DIR: log directories (KIP-858)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.conformance.case import (

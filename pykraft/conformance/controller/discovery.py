@@ -1,7 +1,5 @@
 """Finds the quorum leader with whichever APIs a controller offers, and a broker of its cluster."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 The report groups the cases that fail because of such a change under one cause.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pykraft.conformance.controller.metadata_log import MetadataLog

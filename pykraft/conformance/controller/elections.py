@@ -1,7 +1,5 @@
 """C-ELE: leader elections and partition reassignments."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Most cases send a heartbeat of an unregistered broker, which changes no state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """C-ENV: Envelope, in which brokers forward the requests of clients."""
 
-from __future__ import annotations
-
 from itertools import cycle
 from typing import Any, Final
 

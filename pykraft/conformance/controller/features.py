@@ -1,7 +1,5 @@
 """C-FEA: UpdateFeatures. All requests have ValidateOnly, so no feature changes."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pykraft.conformance.case import Group, Level, expect, expect_all, expect_errors, on, require

@@ -1,7 +1,5 @@
 """C-FET: Fetch of the metadata log, as brokers and follower controllers send it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial

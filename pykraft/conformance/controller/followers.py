@@ -1,7 +1,5 @@
 """C-FOL: follower controllers."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import product
 from typing import Final

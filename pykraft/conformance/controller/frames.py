@@ -1,7 +1,5 @@
 """C-FRM: frames and connections."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from functools import partial

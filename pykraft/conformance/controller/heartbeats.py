@@ -1,7 +1,5 @@
 """C-HB: BrokerHeartbeat, and the partitions of fenced brokers."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import product
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """C-LOG: the contents of the metadata log. These cases run last, so that they also see the other cases' records."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads the metadata log of the controller under test as an anonymous observer, and checks every response."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """C-CLU: DescribeCluster, and the registration and removal of nodes."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A scenario that is slow or can run only once, so that several cases share one run."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace

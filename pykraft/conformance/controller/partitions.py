@@ -1,7 +1,5 @@
 """A partition of a case: the requests that change it, and its state in the metadata log."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum

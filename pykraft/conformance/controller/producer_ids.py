@@ -1,7 +1,5 @@
 """C-PID: AllocateProducerIds."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Final
 

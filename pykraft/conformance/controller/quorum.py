@@ -1,7 +1,5 @@
 """C-QRM: DescribeQuorum, and voter changes that must be rejected."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any, Final
 

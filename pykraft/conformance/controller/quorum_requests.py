@@ -1,7 +1,5 @@
 """Requests about the metadata partition, as the nodes of a quorum send them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """C-REG: BrokerRegistration."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any, Final
 

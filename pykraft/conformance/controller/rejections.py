@@ -1,7 +1,5 @@
 """Sends requests that a controller must reject, and checks them for side effects with `changing_nothing`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Repeats heartbeats in the background, so that the brokers of a case keep their sessions through every wait."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress

@@ -8,8 +8,6 @@ A case that registers no broker is quick, so it gets a round for each version. O
 and try each version only for requests that must be rejected.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from pykraft.conformance.case import Case, FailedError, Level, MissingApiError, SkippedError, omit

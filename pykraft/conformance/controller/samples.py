@@ -1,7 +1,5 @@
 """Sample requests for each API and version. They change nothing, and most get responses with non-empty arrays."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The scenarios that take a whole broker session. They run concurrently, each with brokers of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """C-SHD: controlled shutdown, in which a broker first hands over its leaderships."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Notices the APIs to which a controller never responds, so that not every case waits for their timeout."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, Final
 

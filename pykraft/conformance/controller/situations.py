@@ -1,7 +1,5 @@
 """Set-ups that several cases share: brokers in each state, and partitions in which a broker has each role."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from pykraft.conformance.case import above, expect, expect_equal, if_possible, one_of, require, setting_up

@@ -1,7 +1,5 @@
 """C-SNP: FetchSnapshot, for brokers that are far behind."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

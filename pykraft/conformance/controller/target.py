@@ -1,7 +1,5 @@
 """The controller under test, which the cases reach only over the wire."""
 
-from __future__ import annotations
-
 import random
 import string
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ checks fails, the scenarios are repeated on their own. Only the repetition count
 failure.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """C-TOP: CreateTopics, CreatePartitions and DeleteTopics."""
 
-from __future__ import annotations
-
 import re
 import string
 from collections.abc import Mapping, Sequence

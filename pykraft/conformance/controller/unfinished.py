@@ -1,7 +1,5 @@
 """Checks that a new quorum leader continues its predecessor's unfinished operations from the metadata log."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """C-VOT: Vote, BeginQuorumEpoch and EndQuorumEpoch, with which controllers elect the quorum leader."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import product
 from typing import Any, Final

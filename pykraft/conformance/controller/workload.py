@@ -1,7 +1,5 @@
 """Makes a controller write many kinds of records, so that a case about its log or snapshot has something to check."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from itertools import product

@@ -1,7 +1,5 @@
 """The abilities that a report lists for an endpoint, such as storing records. Their names are public."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

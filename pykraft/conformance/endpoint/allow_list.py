@@ -1,7 +1,5 @@
 """Decides which requests may be sent to the cluster under test. All but the SASL requests are checked here first."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -3,8 +3,6 @@
 A rule is called with each struct of a response as a dictionary, innermost first, and returns the part to compare.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The APIs that the suite may send: their group in the report, where they go, and whether they change anything."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple

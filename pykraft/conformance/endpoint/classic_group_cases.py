@@ -4,8 +4,6 @@ A coordinator may choose any leader and any generation ids. But all members of a
 leader, that leader must learn of all members, and each member must get what the leader has assigned to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

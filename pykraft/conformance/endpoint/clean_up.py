@@ -1,7 +1,5 @@
 """Ends the transactions that a test client began, and deletes its groups and topics, as far as the APIs allow."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from typing import Final

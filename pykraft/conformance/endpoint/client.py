@@ -1,7 +1,5 @@
 """The Kafka client for one request sequence: it finds leaders and coordinators, and waits for asynchronous effects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The cluster under test, the pykraft clusters that it is compared with, and clients that clean up after use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cached_property

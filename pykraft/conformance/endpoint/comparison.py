@@ -13,8 +13,6 @@ client can rely on, and `trees.compare` then finds the differences between the t
 The ids and epochs in the reference's response must have been turned into the target's before; see `translation`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """A blocking connection to one broker. A response that is missing or cannot be decoded is an outcome, not an error."""
 
-from __future__ import annotations
-
 import socket
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Scripted tests of a connection: version negotiation, response order, frame sizes and authentication."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
 from typing import Final

@@ -4,8 +4,6 @@ A target may choose any producer id, for example, but not one that it has given 
 only the response and the cluster's metadata are in `own_values`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final

@@ -5,8 +5,6 @@ reference cluster. The tests check two rules instead. No member gets a partition
 if all members keep sending heartbeats, each partition of a subscribed topic ends up with one of its subscribers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from random import Random

@@ -1,7 +1,5 @@
 """Discovers the target's brokers, APIs and configs, and starts a matching pykraft cluster to compare it with."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager

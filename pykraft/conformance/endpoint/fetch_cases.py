@@ -4,8 +4,6 @@ A target may decline a session, and may return fewer records than it has. Even s
 and under the right partition, and must not wait while there is something to read.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from random import Random

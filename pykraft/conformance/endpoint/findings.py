@@ -1,7 +1,5 @@
 """Classifies a difference between responses: gives it a level, a title, and an id that is the same in every run."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

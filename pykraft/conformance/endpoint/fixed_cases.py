@@ -3,8 +3,6 @@
 Each acts as a client and checks rules directly, instead of comparing responses with the reference cluster's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

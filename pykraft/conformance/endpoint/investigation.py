@@ -5,8 +5,6 @@ only the first time that it appears. If some release of Kafka responds to those 
 is allowed wherever else it appears.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 

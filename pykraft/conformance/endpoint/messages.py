@@ -1,10 +1,8 @@
 """Builds, searches and copies messages of any API by the names of their fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast  # noqa: TID251
 
 from pykraft.faults.fields import Fields
 from pykraft.protocol.api import ApiKey, request_class

@@ -4,8 +4,6 @@ Kafka sends null in these fields only for a partition with an error. In other fi
 equal to an empty value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The outcomes of a request other than a valid response, such as a timeout or a closed connection."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, TypeGuard

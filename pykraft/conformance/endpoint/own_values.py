@@ -3,8 +3,6 @@
 A table maps each such field to a function that validates it, or to a text that explains why this module does not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 

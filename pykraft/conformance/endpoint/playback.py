@@ -5,8 +5,6 @@ that topic or group. If a transaction is involved, the sequence ends. That also 
 another assignment or another leader of a group, whose rules only the fixed cases check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple

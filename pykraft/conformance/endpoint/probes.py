@@ -1,7 +1,5 @@
 """Checks before the comparison that the target's advertised APIs are usable. This also starts its coordinators."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from typing import Final

@@ -12,8 +12,6 @@ The *abilities* summarize whether real clients can use the target, for example t
 which versions of each API were compared, and why the others were not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain

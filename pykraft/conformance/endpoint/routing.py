@@ -1,7 +1,5 @@
 """Splits a request among the brokers that have to get it, and joins their responses."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ The episodes of a round run concurrently, because each may wait seconds for the 
 of earlier rounds, so the order in which they finish does not affect the result.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Minimizes a request sequence while the response to its last request still differs from the expected one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Compares a Kafka-compatible endpoint with the reference cluster, prints the results and writes the reports."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Formats an endpoint report for the terminal: differences, abilities, evidence, API coverage and a summary."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Final

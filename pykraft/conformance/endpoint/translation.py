@@ -1,7 +1,5 @@
 """Translates the names, ids and epochs of a recorded request sequence for the cluster on which it is replayed."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Compares two responses that are given as dictionaries and lists. The order of a list's entries does not count."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple

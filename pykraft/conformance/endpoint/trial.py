@@ -1,7 +1,5 @@
 """One attempt at a scripted case: a connection, a topic, and requests with the Java client's default values."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Formats requests and values as short texts for a report, without the run's name prefix."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import Final

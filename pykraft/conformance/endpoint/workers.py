@@ -1,7 +1,5 @@
 """Runs tasks in a thread pool, and shows which one the run is waiting for."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import Executor, wait
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Writes a matrix as static pages: an overview, and a page for each case with its requests and responses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

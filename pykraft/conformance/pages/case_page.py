@@ -1,7 +1,5 @@
 """Renders the HTML page of one case: its rule, and each distinct outcome's failed comparisons and traffic."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

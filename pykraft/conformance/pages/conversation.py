@@ -1,7 +1,5 @@
 """Renders a case's requests and responses as HTML. A frame with a wrong field is expanded, with the field marked."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

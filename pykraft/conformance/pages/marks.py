@@ -1,7 +1,5 @@
 """Locates the fields that failed a comparison in a case's recorded messages, so that a page can highlight them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 

@@ -3,8 +3,6 @@
 The table is initially filtered to the cases with differences.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final

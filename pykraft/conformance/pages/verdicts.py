@@ -1,7 +1,5 @@
 """How the pages show a verdict."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

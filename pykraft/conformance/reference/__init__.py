@@ -3,8 +3,6 @@
 They are stored without the titles and sources of the cases, which `load_reference` takes from the catalogue.
 """
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Iterable, Sequence
 from pathlib import Path

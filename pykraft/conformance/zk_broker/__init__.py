@@ -1,7 +1,5 @@
 """The test cases for ZooKeeper-mode brokers during a migration, one module for each group."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Final
 

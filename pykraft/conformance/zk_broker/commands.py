@@ -1,7 +1,5 @@
 """The controller requests that cases send to a ZooKeeper-mode broker, and the checks of their responses."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple

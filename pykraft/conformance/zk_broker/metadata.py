@@ -1,7 +1,5 @@
 """Z-UMR: how a ZooKeeper-mode broker applies UpdateMetadata, as its clients see it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 from uuid import uuid4

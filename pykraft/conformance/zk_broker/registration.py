@@ -1,7 +1,5 @@
 """Z-REG: a ZooKeeper-mode broker before the KRaft controller takes over."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final

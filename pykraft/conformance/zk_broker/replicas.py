@@ -1,7 +1,5 @@
 """Z-LSR: how a ZooKeeper-mode broker applies LeaderAndIsr."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from itertools import chain, count

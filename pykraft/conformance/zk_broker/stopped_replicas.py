@@ -1,7 +1,5 @@
 """Z-STP: StopReplica and other losses of a role, a broker's requests to the KRaft controller, and its shutdown."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

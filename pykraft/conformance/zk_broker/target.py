@@ -1,7 +1,5 @@
 """Runs a ZooKeeper-mode broker under test, and migrates its cluster to a pykraft controller."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -3,8 +3,6 @@
 Sources: clients/.../resource/ResourcePatternFilter.java, clients/.../acl/AccessControlEntryFilter.java.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 from typing import Any, Final, NamedTuple

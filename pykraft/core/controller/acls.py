@@ -4,8 +4,6 @@ Sources: core/.../AclApis.scala, metadata/.../controller/AclControlManager.java,
 {Create,Delete,Describe}AclsRequest.java.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -4,8 +4,6 @@ Source: ActivationRecordsGenerator.java, QuorumController.maybeScheduleNextWrite
 predecessors in 3.4 to 3.6, and their successors up to 4.4.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

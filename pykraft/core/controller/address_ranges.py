@@ -3,8 +3,6 @@
 Source: clients/.../server/authorizer/internals/CidrUtils.java, with SubnetUtils and SubnetUtils6 of Commons Net 3.13.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address

@@ -5,8 +5,6 @@ Sources: metadata/.../controller/ConfigurationControlManager.java and QuorumCont
 core/src/main/java/kafka/server/logger/RuntimeLoggerManager.java.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import IntEnum
 from functools import partial

@@ -4,8 +4,6 @@ Source: ReplicationControlManager.alterPartition and validateAlterPartitionData 
 are the same since 3.4).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.core.controller.errors import broker_with_epoch

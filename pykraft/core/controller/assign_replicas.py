@@ -3,8 +3,6 @@
 Source: ReplicationControlManager.handleAssignReplicasToDirs (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.errors import ApiError, broker_with_epoch
 from pykraft.core.controller.partition_change import Election, PartitionChangeBuilder, leader_and_isr_updates
 from pykraft.core.controller.result import ControllerResult, OperationContext

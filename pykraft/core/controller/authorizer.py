@@ -4,8 +4,6 @@ Source: metadata/.../metadata/authorizer/StandardAuthorizerData.java, clients/..
 .java, clients/.../resource/{ResourceType,PatternType}.java (Kafka 3.9). Left out: the audit log.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from enum import IntEnum

@@ -4,8 +4,6 @@ Source: ClusterControlManager.registerController, core/.../ControllerRegistratio
 ClusterControlManager.unregisterController (Kafka 4.4).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pykraft.core.controller.configs.controller_config import ControllerConfig

@@ -8,8 +8,6 @@ Producer ids: before 3.5.2, the last allocated block was recorded as the next fr
 Source: core/.../kafka/zk/ZkMigrationClient.scala and core/.../kafka/zk/migration/ (Kafka 3.4, 3.5).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.common.java.encodings import url_decode

@@ -4,8 +4,6 @@ Sources: core/.../ControllerApis.scala handleDescribeCluster, AuthHelper.scala c
 metadata/.../image/publisher/ControllerRegistrationsPublisher.java.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from pykraft.core.controller.authorizer import (

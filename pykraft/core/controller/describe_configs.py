@@ -3,8 +3,6 @@
 Sources: core/.../ConfigHelper.scala, DynamicBrokerConfig.scala. Left out: documentation texts, which are Kafka's own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

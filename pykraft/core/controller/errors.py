@@ -3,8 +3,6 @@
 Each message starts with Kafka's text, which people search for and tests match. pykraft's advice follows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sized
 from typing import Final
 

@@ -4,8 +4,6 @@ Sources: metadata/.../controller/FeatureControlManager.java and QuorumFeatures.j
 server-common/.../common/{Features,KRaftVersion}.java (Kafka 3.9 to 4.4).
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from functools import partial
 from typing import Final

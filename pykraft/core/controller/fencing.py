@@ -4,8 +4,6 @@ Source: ReplicationControlManager.java, processBrokerHeartbeat and the handleBro
 cordoned log directories).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import islice

@@ -6,8 +6,6 @@ Sessions are kept in memory, not in the log or the image. An operation returns i
 applies it. A newly active controller starts with fresh sessions.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from enum import Enum, auto

@@ -4,8 +4,6 @@ The preflight, `like_kafka` and the manual's table of safe releases take these r
 fixed up to 3.9.0 are properties of `Release`. Source: the history of Kafka's branch 3.9, up to the tag 3.9.3-rc3.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum
 from typing import Final, NamedTuple

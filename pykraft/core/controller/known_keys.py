@@ -3,8 +3,6 @@
 A properties file is not checked: as in Kafka, it may have any key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final
 

@@ -3,8 +3,6 @@
 Sources: KafkaRaftServer.scala, QuorumController.java, ActivationRecordsGenerator.java, KRaftMigrationDriver.java (3.9).
 """
 
-from __future__ import annotations
-
 import logging
 from enum import Enum
 from typing import Final

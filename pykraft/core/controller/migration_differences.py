@@ -5,8 +5,6 @@ manual's list is generated from this table, and `tests/core/migration/stories` a
 compare both behaviours with Kafka.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum

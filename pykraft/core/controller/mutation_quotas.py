@@ -7,8 +7,6 @@ Source: core/.../server/ControllerMutationQuotaManager.scala, ClientQuotaManager
 clients/.../metrics/stats/TokenBucket.java; in KRaft's controllers since 3.5.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, Protocol
 

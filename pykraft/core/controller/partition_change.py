@@ -4,8 +4,6 @@ Source: metadata/.../controller/PartitionChangeBuilder.java, PartitionReassignme
 ReplicationControlManager.generateLeaderAndIsrUpdates (Kafka 3.9, and 4.1 for eligible leader replicas, KIP-966).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet

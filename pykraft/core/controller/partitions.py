@@ -3,8 +3,6 @@
 Source: ReplicationControlManager.createPartitions, ControllerApis.createPartitions (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 

@@ -3,8 +3,6 @@
 Source: metadata/.../metadata/placement/StripedReplicaPlacer.java (Kafka 3.4 to 4.4).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from random import Random
 from typing import NamedTuple

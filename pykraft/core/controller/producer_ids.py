@@ -3,8 +3,6 @@
 Source: metadata/.../controller/ProducerIdControlManager.java.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.core.controller.errors import ApiError, broker_with_epoch

@@ -3,8 +3,6 @@
 Sources: metadata/.../controller/ClientQuotaControlManager.java, server-common/.../config/QuotaConfigs.java.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from functools import partial

@@ -4,8 +4,6 @@ Source: ReplicationControlManager.alterPartitionReassignments, PartitionReassign
 PartitionReassignmentRevert.java (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from pykraft.core.controller.errors import ApiError, default_error

@@ -3,8 +3,6 @@
 Source: metadata/.../controller/ClusterControlManager.java, registerBroker.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import Final
 

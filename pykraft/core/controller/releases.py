@@ -8,8 +8,6 @@ A release stands for one patch release: 3.4.1, 3.5.2, 3.6.2, 3.7.2, 3.8.1, 3.9.1
 Each property names the class of Kafka's that has the rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The input and output of an operation: its context, and its records and response."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from random import Random

@@ -3,8 +3,6 @@
 Sources: metadata/.../controller/ScramControlManager.java, clients/.../scram/internals/ScramFormatter.java, RFC 5802.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from functools import partial

@@ -4,8 +4,6 @@ Kafka hides the configs of type PASSWORD, and every config that it has no defini
 password of a plugin. Source: KafkaConfigSchema.isSensitive, KafkaConfig.maybeSensitive, RecordRedactor.
 """
 
-from __future__ import annotations
-
 from functools import cache, lru_cache
 from typing import Final
 

@@ -4,8 +4,6 @@ The operation is a generator. Other operations may run wherever it yields, so th
 resumes. A small request takes one time slice. pykraft.server.scheduler decides when the next slice runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Sequence
 from functools import partial
 from typing import Final, cast

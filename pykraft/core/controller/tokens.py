@@ -4,8 +4,6 @@ Sources: metadata/.../controller/DelegationTokenControlManager.java, core/.../Co
 metadata/.../metadata/DelegationTokenData.java.
 """
 
-from __future__ import annotations
-
 import hmac
 from itertools import islice
 from typing import Final

@@ -4,8 +4,6 @@ Source: ReplicationControlManager.createTopics and deleteTopics, ControllerApis.
 (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import cache, partial

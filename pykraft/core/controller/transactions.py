@@ -1,7 +1,5 @@
 """Aborting a metadata transaction without losing the brokers that registered while it was open."""
 
-from __future__ import annotations
-
 from pykraft.core.controller.result import OperationContext
 from pykraft.core.image.records import register_broker_record, register_controller_record
 from pykraft.protocol.record_frame import ApiMessageAndVersion

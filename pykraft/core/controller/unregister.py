@@ -3,8 +3,6 @@
 Source: ReplicationControlManager.unregisterBroker (Kafka 3.9 and 4.1).
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.errors import ApiError, check_record_limit
 from pykraft.core.controller.heartbeats import SessionRemoved
 from pykraft.core.controller.partition_change import (

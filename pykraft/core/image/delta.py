@@ -4,8 +4,6 @@ New values are in the current image, old ones here. So a delta can span any numb
 into one, and an aborted transaction can be undone from its delta.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final

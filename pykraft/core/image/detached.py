@@ -1,7 +1,5 @@
 """Copies the mutable parts of a value that was taken from a live metadata image."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView

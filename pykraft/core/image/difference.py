@@ -1,7 +1,5 @@
 """Computes the delta between two metadata images of the same cluster."""
 
-from __future__ import annotations
-
 from pykraft.core.image.delta import KEYED, MetadataDelta, TopicDelta
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import TopicImage, ZkMigrationState

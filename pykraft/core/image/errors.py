@@ -1,7 +1,5 @@
 """The errors of replaying a metadata log."""
 
-from __future__ import annotations
-
 from pykraft.errors import PykraftError
 
 

@@ -5,8 +5,6 @@ each record. Here each new state is written directly into the topic, and `flush`
 per partition. Many partitions get the same change, so decoded changes are cached by their bytes.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import islice

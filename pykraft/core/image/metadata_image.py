@@ -4,8 +4,6 @@ One writer applies records in order. Sources: metadata/src/main/java/org/apache/
 (the replay methods of the control managers).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ Source: server-common/.../server/common/MetadataVersion.java (Kafka 3.9). The le
 because later releases redefined the levels that were unstable in 3.9.
 """
 
-from __future__ import annotations
-
 import re
 from enum import IntEnum
 

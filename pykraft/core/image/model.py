@@ -3,8 +3,6 @@
 Names follow Kafka's classes in metadata/src/main/java/org/apache/kafka/metadata/.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Source: metadata/src/main/java/org/apache/kafka/metadata/PartitionRegistration.java, merge.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

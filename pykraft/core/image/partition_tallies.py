@@ -1,7 +1,5 @@
 """Counts and sets over all partitions: how many each broker leads, which have no leader, which are reassigned."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import chain

@@ -1,7 +1,5 @@
 """Builds records from parts of the image; replaying them gives the same parts again."""
 
-from __future__ import annotations
-
 from pykraft.core.image.model import (
     Acl,
     BrokerRegistration,

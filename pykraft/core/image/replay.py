@@ -6,8 +6,6 @@ one `struct.Struct` unpacks them directly into PartitionRegistrations, without c
 record is decoded and applied normally.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import operator

@@ -3,8 +3,6 @@
 Source: metadata/src/main/java/org/apache/kafka/image/MetadataImage.java and the `write` of its parts (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from itertools import islice
 from typing import Any, Final

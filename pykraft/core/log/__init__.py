@@ -6,3 +6,7 @@
 `batch` encodes and decodes only what Kafka writes, and `no_ops` and `joined` do that for many batches at once.
 `batch_walk` reads on wherever Kafka's reader does, and `irregular` uses it for the logs of other implementations.
 """
+
+from pykraft.common.host import require_posix
+
+require_posix()

@@ -5,8 +5,6 @@ what a reader refuses: `raft/internals/RecordsIterator.java`. Data batches hold 
 control batches hold records whose key is a version and a type. Neither is ever compressed or transactional.
 """
 
-from __future__ import annotations
-
 import enum
 import functools
 import struct

@@ -4,8 +4,6 @@
 Sources: clients/.../record/FileLogInputStream.java, DefaultRecordBatch.java, DefaultRecord.java.
 """
 
-from __future__ import annotations
-
 import mmap
 import struct
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ Name and content: Kafka `snapshot/Snapshots.java`, `snapshot/RecordsSnapshotWrit
 same format and another name.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Describes the metadata log's disk operations, so that a test can intercept one and make it fail."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from pathlib import Path

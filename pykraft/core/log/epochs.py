@@ -1,7 +1,5 @@
 """Which leader epoch began at which offset, and the file `leader-epoch-checkpoint` that stores it."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from pathlib import Path

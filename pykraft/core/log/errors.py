@@ -1,7 +1,5 @@
 """The errors of opening, reading and writing the metadata log's files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pykraft.errors import PykraftError

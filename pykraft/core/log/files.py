@@ -1,7 +1,5 @@
 """Durable file operations and the lock of a data directory."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -4,8 +4,6 @@
 as it can still extract the record values. Source of what Kafka accepts: RecordsIterator.readBatch and readRecord.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from enum import Enum

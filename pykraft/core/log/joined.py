@@ -6,8 +6,6 @@ determines its whole layout, so one precomputed `struct.Struct` unpacks it, and 
 it. The first batch that does not match ends the series, and goes to the general decoder.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from functools import cache

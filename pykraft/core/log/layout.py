@@ -5,8 +5,6 @@ the log imports it. Kafka: `DefaultRecordBatch.java`, `DefaultRecord.java`,
 `ControlRecordType.java`.
 """
 
-from __future__ import annotations
-
 from construct import (
     Array,
     BitsInteger,

@@ -1,7 +1,5 @@
 """Loads the files of a metadata log when it is opened: checks them, cuts a torn tail, makes them consistent."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final, NamedTuple

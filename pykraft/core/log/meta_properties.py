@@ -4,8 +4,6 @@ Kafka: `metadata/properties/MetaProperties.java`, `MetaPropertiesEnsemble.java`.
 ZooKeeper mode and has `broker.id`, version 1 has `node.id`; unknown keys are ignored.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

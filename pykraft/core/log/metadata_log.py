@@ -1,7 +1,5 @@
 """The directory `__cluster_metadata-0`: recovered when opened, appended with fsync, read by offset."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

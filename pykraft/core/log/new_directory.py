@@ -1,7 +1,5 @@
 """Creates a data directory whose metadata log appears whole or not at all."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -9,8 +9,6 @@ the CRCs too, because a CRC is linear: each timestamp byte changes it by an XOR 
 `bytes.translate` can look up a whole column.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from bisect import bisect_left

@@ -3,8 +3,6 @@
 Kafka: `storage/internals/checkpoint/PartitionMetadataFile.java`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pykraft.core.log.errors import LogStateError

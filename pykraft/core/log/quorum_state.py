@@ -3,8 +3,6 @@
 Kafka: `raft/FileQuorumStateStore.java`. Data version 0 goes with a static voter set, 1 with kraft.version 1.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -5,8 +5,6 @@ before its pages reach the disk). It may be truncated, because it was never ackn
 startup, unless the user chooses to truncate the log at that point.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """One segment file of the metadata log: its bytes, a sparse index over them, the scan that checks them."""
 
-from __future__ import annotations
-
 import os
 import struct
 from array import array

@@ -4,8 +4,6 @@ Each change is examined at its commit. The code that plans ZooKeeper writes and 
 problems, because it may see several changes merged into one.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final

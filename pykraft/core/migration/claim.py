@@ -13,8 +13,6 @@ are entries of the table in `pykraft.core.controller.migration_differences`:
 * The transaction also records which log has made the claim: see `claim_record`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

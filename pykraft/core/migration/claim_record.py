@@ -27,8 +27,6 @@ its first record is older than the stored record. If the first record has a late
 another host's clock, so up to a day of clock skew is tolerated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

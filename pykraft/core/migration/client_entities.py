@@ -5,8 +5,6 @@ A user's znode holds the user's quotas and SCRAM credentials together; the defau
 Sources: core kafka.zk.migration.ZkConfigMigrationClient, server-common QuotaConfigs, clients ScramCredentialUtils.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The operations on config znodes, each with the notification that makes the brokers read the znode again."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pykraft.core.migration.operations import ZkOperation, ZkOperationType

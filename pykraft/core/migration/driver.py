@@ -22,8 +22,6 @@ The driver itself differs from Kafka's on purpose in these points (see `Differen
 * A `/migration` left by another migration attempt is rejected, because continuing would empty ZooKeeper.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from random import Random

@@ -8,8 +8,6 @@ In DUAL_WRITE and without `like_kafka`, Reconcile and WriteZk leave out the enti
 store no offset.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 

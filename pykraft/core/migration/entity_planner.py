@@ -7,8 +7,6 @@ znodes have set. So an entity keeps all its znodes while it exists, and each cha
 Sources: core kafka.server.ZkConfigManager.startup, kafka.zk.migration.ZkConfigMigrationClient (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 

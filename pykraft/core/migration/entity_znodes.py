@@ -7,8 +7,6 @@ up by the standard escaped name.
 Sources: core kafka.server.ZkConfigManager.startup, ConfigHandler.scala, ClientQuotaManager.scala (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

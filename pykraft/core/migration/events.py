@@ -1,7 +1,5 @@
 """The events that the migration driver takes. The result of a job has the job's number (see `effects`)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum

@@ -17,8 +17,6 @@ fault rule, a response to a read satisfies the second condition. Brokers get cha
 delays later changes and full metadata updates.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 The image itself changes with the next record. An excerpt does not, so its requests can be built later, or in a thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Self

@@ -8,8 +8,6 @@ Each znode is compared only once, because the sync then writes it. A tool's writ
 without effect, as under Kafka's controller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from random import Random

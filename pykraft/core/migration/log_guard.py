@@ -36,8 +36,6 @@ leader responds with a snapshot instead.
 docs/reference/limits.md lists the restored logs that this check cannot detect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pykraft.core.migration import claim_record, events, preconditions, refused_logs

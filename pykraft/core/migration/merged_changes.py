@@ -4,8 +4,6 @@ This is pykraft's default. With `like_kafka`, only the changes that precede DUAL
 the `write_queue`.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pykraft.core.image.delta import KEYED, MetadataDelta, TopicDelta

@@ -8,8 +8,6 @@ A `position` is the sequence number of a change in the order in which brokers ge
 id, so only positions show whether a request covers a pending deletion or an earlier topic of the same name.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Source: KRaftMigrationZkWriter.java (operation names), core kafka.zk.KafkaZkClie
 (the fence), Kafka 3.9. Kafka sends one transaction for each znode; pykraft writes many znodes in one transaction.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum

@@ -6,14 +6,17 @@ cannot read a CBC secret, and vice versa.
 Source: server-common org.apache.kafka.security.EncryptingPasswordEncoder (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Mapping
 from contextlib import suppress
 from random import Random, SystemRandom
 from typing import Final, NamedTuple
+
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+lazy from cryptography.hazmat.primitives.padding import PKCS7
 
 from pykraft.common.java.encodings import decode_base64
 from pykraft.common.java.numbers import parse_integer
@@ -215,33 +218,22 @@ def _stored_form(parts: Mapping[str, str]) -> SecretForm:
 
 
 def _encrypt_cbc(key: bytes, vector: bytes, clear: bytes) -> bytes:
-    from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
-    from cryptography.hazmat.primitives.padding import PKCS7
-
     padder = PKCS7(BLOCK_BYTES * 8).padder()
     encryptor = Cipher(algorithms.AES(key), modes.CBC(vector)).encryptor()
     return encryptor.update(padder.update(clear) + padder.finalize()) + encryptor.finalize()
 
 
 def _decrypt_cbc(key: bytes, vector: bytes, encrypted: bytes) -> bytes:
-    from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
-    from cryptography.hazmat.primitives.padding import PKCS7
-
     decryptor = Cipher(algorithms.AES(key), modes.CBC(vector)).decryptor()
     unpadder = PKCS7(BLOCK_BYTES * 8).unpadder()
     return unpadder.update(decryptor.update(encrypted) + decryptor.finalize()) + unpadder.finalize()
 
 
 def _encrypt_gcm(key: bytes, vector: bytes, clear: bytes) -> bytes:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
     return AESGCM(key).encrypt(vector, clear, None)
 
 
 def _decrypt_gcm(key: bytes, vector: bytes, encrypted: bytes) -> bytes:
-    from cryptography.exceptions import InvalidTag
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
     try:
         return AESGCM(key).decrypt(vector, encrypted, None)
     except InvalidTag:

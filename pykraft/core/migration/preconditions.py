@@ -3,8 +3,6 @@
 Source: KRaftMigrationDriver.java, QuorumFeatures.java (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 

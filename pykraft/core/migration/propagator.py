@@ -4,8 +4,6 @@ Source: core/src/main/scala/kafka/migration/MigrationPropagator.scala, .../contr
 (Kafka 3.9). `pykraft.core.controller.migration_differences` lists where this differs from Kafka.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The controller, the preflight and the status share this rule. Any explicit value
 one that turns the protection off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ rejected log. `migration` has the four `kraft_*` values of `/migration` at the t
 change. `migration` is null once the leader of a newer log has taken over ZooKeeper.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

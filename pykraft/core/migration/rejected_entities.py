@@ -12,8 +12,6 @@ announces.
 To try a rejected entity again, the driver compares all of ZooKeeper with the log, after a backoff that doubles.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

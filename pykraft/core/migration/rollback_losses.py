@@ -4,8 +4,6 @@ No write to ZooKeeper can repair these. Sources: core kafka.server.ConfigHandler
 kafka.log.LogManager.fetchTopicConfigOverrides (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 

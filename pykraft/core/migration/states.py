@@ -4,8 +4,6 @@ Source: metadata/src/main/java/org/apache/kafka/metadata/migration/{MigrationDri
 ZkMigrationLeadershipState}.java (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

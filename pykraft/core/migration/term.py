@@ -1,7 +1,5 @@
 """The part of the migration driver's state that ends with a KRaft leader's term."""
 
-from __future__ import annotations
-
 from pykraft.core.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.core.migration.dual_write.kafkas_way import KafkasWay
 from pykraft.core.migration.dual_write.merged_writes import MergedWrites

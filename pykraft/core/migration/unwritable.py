@@ -1,7 +1,5 @@
 """Finds the source znode of a migrated record that cannot be encoded because a value does not fit its field."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The queue of ZooKeeper writes of `dual_write.kafkas_way`, with one write for each change."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ Ephemeral and operational znodes are not included (registrations, features, reas
 Sources: core kafka.zk.ZkMigrationClient and kafka.zk.migration.* (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
 

@@ -12,8 +12,6 @@ a rollback, the ZooKeeper-mode controller uses the znode version as the partitio
 epoch could then never change its ISR again (KafkaController.tryProcessAlterPartition responds with NOT_CONTROLLER).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cache

@@ -5,8 +5,6 @@ MigrationManifest}.java. The order of entity types is Kafka's. Within a type Kaf
 whereas here the order is deterministic.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

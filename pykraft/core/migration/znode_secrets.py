@@ -1,7 +1,5 @@
 """Formats the data of a znode for people, without its secrets."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

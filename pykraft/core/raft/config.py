@@ -1,7 +1,5 @@
 """`QuorumConfig`: the identity and the timeouts of a Raft node."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

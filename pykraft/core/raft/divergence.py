@@ -4,8 +4,6 @@ Source: raft/src/main/java/org/apache/kafka/raft/ReplicatedLog.java (`validateOf
 `KafkaRaftClient.tryCompleteFetchRequest`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

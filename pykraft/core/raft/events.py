@@ -4,8 +4,6 @@ The caller carries out the effects in order, one after the other, so state is on
 depends on it happens. Times are ms since 1970 from a clock that never goes back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import takewhile
 

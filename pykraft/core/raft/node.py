@@ -26,8 +26,6 @@ this record. With kraft.version 1 the voter set is in the log (KIP-853; see `pyk
 Source: raft/src/main/java/org/apache/kafka/raft/KafkaRaftClient.java, `QuorumState.java` (Kafka 3.9 and 4.x).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final, cast

@@ -3,8 +3,6 @@
 Source: raft/src/main/java/org/apache/kafka/raft/RequestManager.java.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 

@@ -3,8 +3,6 @@
 Source: raft/src/main/java/org/apache/kafka/raft/RaftUtil.java, `KafkaRaftClient.java` (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ Source: raft/src/main/java/org/apache/kafka/raft/QuorumState.java (Kafka 3.4 to 
 Unattached node with a vote, and Prospective is there since 4.0).
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -5,8 +5,6 @@ The caller reads the file between the two steps.
 Source: raft/src/main/java/org/apache/kafka/raft/KafkaRaftClient.java (`handleFetchSnapshotRequest`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from pykraft.core.raft.divergence import BOOTSTRAP_SNAPSHOT

@@ -6,8 +6,6 @@ A transition replaces the object. Every state has `role`, `epoch`, `leader_id`, 
 Source: raft/src/main/java/org/apache/kafka/raft/EpochState.java and its implementations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import ClassVar, Final
 

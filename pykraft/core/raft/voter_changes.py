@@ -4,8 +4,6 @@ Source: raft/src/main/java/org/apache/kafka/raft/internals/AddVoterHandler.java,
 `UpdateVoterHandler.java`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.core.raft.node import RaftNode

@@ -3,8 +3,6 @@
 Source: raft/src/main/java/org/apache/kafka/raft/VoterSet.java, `internals/VoterSetHistory.java`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Compiles the launcher's Java sources into a jar."""
 
-from __future__ import annotations
-
 import io
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Caches the compiled decoders and encoders. Each is compiled on first use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeVar
 

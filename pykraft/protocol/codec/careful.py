@@ -3,8 +3,6 @@
 It runs when the compiled codec fails. Tests check that the two codecs agree.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any, Final, NamedTuple
 

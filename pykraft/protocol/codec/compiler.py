@@ -1,7 +1,5 @@
 """Generates and compiles the decoder or encoder for one version of a message, from its field definitions."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The exceptions of compiled codecs, and the fallback to the field-by-field codec, which explains the error."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -5,8 +5,6 @@ occurs in an array. In all of them `data` is the bytes, `p` the position, and `n
 read. Slices have no bounds check: a final position past the end shows that the data was truncated.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager

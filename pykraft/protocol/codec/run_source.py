@@ -1,7 +1,5 @@
 """Generates the bulk readers and writers that `runs` uses for structs with the same byte layout."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -9,8 +9,6 @@ The decorators here wrap the general function for an array. A shape gets its own
 often. The general function handles all other structs, and detects all invalid bytes and values.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from abc import ABC, abstractmethod

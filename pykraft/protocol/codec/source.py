@@ -1,7 +1,5 @@
 """Helpers that build Python source line by line and execute it, for `reader_source` and `writer_source`."""
 
-from __future__ import annotations
-
 import struct
 import sys
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The parts of the wire format that compiled readers and writers call: long lengths, tagged fields."""
 
-from __future__ import annotations
-
 import functools
 import struct
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ occurs in an array. In all of them `w` appends bytes to the list `out`, which is
 value to write, and `n` is its length (plus one in compact form).
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

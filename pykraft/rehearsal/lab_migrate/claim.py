@@ -1,7 +1,5 @@
 """Checks of the three znodes that a KRaft controller writes when it takes over a ZooKeeper cluster (KIP-866)."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The live terminal view of a run: the cluster, a timeline of the stages, and the message rate. Needs rich."""
 
-from __future__ import annotations
-
 import io
 import math
 import re

@@ -1,7 +1,5 @@
 """An end-to-end migration with real processes: from a ZooKeeper cluster under load to dual write, or on to KRaft."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The report of a lab migration, with its stages, message counts and check results."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass, field
 from typing import Any
 

@@ -4,8 +4,6 @@ All operations go through the brokers with Kafka's AdminClient. Expectations are
 means that the fact must be absent.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from operator import not_
 from typing import Any

@@ -1,7 +1,5 @@
 """Shows the progress of a migration run: as plain lines, or as a dashboard on a terminal."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -12,6 +10,7 @@ from pykraft.errors import MissingExtraError, require_extra
 from pykraft.lab.nodes import Mode
 from pykraft.rehearsal.lab_migrate.report import Report
 from pykraft.rehearsal.lab_migrate.watch import Status
+lazy from pykraft.rehearsal.lab_migrate.dashboard import Dashboard
 
 
 class View(Protocol):
@@ -128,6 +127,4 @@ def make_view(*, json: bool, svg: Path | None) -> View:
             raise
         print(f"Printing plain lines, because {error}", file=stream)
         return PlainView(stream)
-    from pykraft.rehearsal.lab_migrate.dashboard import Dashboard  # imports rich
-
     return Dashboard(stream, svg=svg)

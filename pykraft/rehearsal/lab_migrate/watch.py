@@ -1,7 +1,5 @@
 """Observes a migration from outside: the controllers' events or logs, their metadata logs, and ZooKeeper."""
 
-from __future__ import annotations
-
 import json
 import re
 import struct

@@ -1,7 +1,5 @@
 """The small cluster in ZooKeeper mode with which every scenario begins; its brokers are simulated or real."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """ZooKeeper and the metadata log drift apart, and a rollback brings back old metadata."""
 
-from __future__ import annotations
-
 from pykraft.rehearsal.scenarios.scenario import Scenario, ScenarioRun
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import ANY_VERSION, SetData

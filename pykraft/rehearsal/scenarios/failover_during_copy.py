@@ -1,7 +1,5 @@
 """The controller fails while it copies the metadata."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pykraft.rehearsal.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun

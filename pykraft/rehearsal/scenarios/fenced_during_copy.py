@@ -1,7 +1,5 @@
 """All brokers are fenced while a large cluster is copied."""
 
-from __future__ import annotations
-
 from pykraft.rehearsal.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 SESSION_TIMEOUT_MS = 1_000

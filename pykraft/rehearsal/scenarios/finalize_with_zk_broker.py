@@ -1,7 +1,5 @@
 """The migration is finalized while a broker still needs ZooKeeper."""
 
-from __future__ import annotations
-
 from pykraft.rehearsal.scenarios.scenario import Scenario, ScenarioRun
 from pykraft.toolkit.migration.progress.status import finalize_gates
 

@@ -1,7 +1,5 @@
 """Replicas of deleted topics stay on brokers, or live replicas are deleted."""
 
-from __future__ import annotations
-
 from pykraft.journal.request import Request
 from pykraft.rehearsal.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 

@@ -1,7 +1,5 @@
 """An empty znode, or a brief ZooKeeper outage, stops the migration permanently."""
 
-from __future__ import annotations
-
 from pykraft.core.controller.kafka_bugs import Bug
 from pykraft.rehearsal.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 from pykraft.zookeeper import paths

@@ -1,7 +1,5 @@
 """A broker that is misconfigured for the migration fails minutes later, with an unrelated error."""
 
-from __future__ import annotations
-
 from pykraft.rehearsal.scenarios.scenario import Scenario, ScenarioRun
 from pykraft.testing import SimulatedBrokerError, simulated_brokers
 

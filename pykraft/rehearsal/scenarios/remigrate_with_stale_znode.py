@@ -1,7 +1,5 @@
 """A second migration, after a rollback, loses all topics."""
 
-from __future__ import annotations
-
 from pykraft.rehearsal.scenarios.scenario import Scenario, ScenarioRun
 
 

@@ -1,7 +1,5 @@
 """After a rollback the brokers ignore their new controller."""
 
-from __future__ import annotations
-
 from pykraft.rehearsal.scenarios.scenario import Scenario, ScenarioRun
 from pykraft.zookeeper import paths
 

@@ -1,7 +1,5 @@
 """Defines a scenario, and the operations that scenarios perform on a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass

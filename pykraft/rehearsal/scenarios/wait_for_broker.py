@@ -1,7 +1,5 @@
 """The migration waits for a broker, and the controller does not say which one."""
 
-from __future__ import annotations
-
 from pykraft.core.migration.preconditions import brokers_not_registered
 from pykraft.rehearsal.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 

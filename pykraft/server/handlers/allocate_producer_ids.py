@@ -4,8 +4,6 @@
 - A request-level error sets the top-level code.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.producer_ids import allocate_producer_ids
 from pykraft.protocol.api import ApiKey

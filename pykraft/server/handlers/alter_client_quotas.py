@@ -5,8 +5,6 @@
 - Needs ALTER_CONFIGS on the cluster.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable
 from contextlib import suppress

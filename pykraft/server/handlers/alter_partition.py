@@ -5,8 +5,6 @@
 - A request-level error sets the top-level code.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.alter_partition import alter_partition
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey

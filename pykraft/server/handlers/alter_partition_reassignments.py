@@ -7,8 +7,6 @@
 - Needs ALTER on the cluster.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.errors import partition_limit_error
 from pykraft.core.controller.reassignment import alter_partition_reassignments

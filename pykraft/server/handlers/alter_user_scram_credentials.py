@@ -4,8 +4,6 @@
 - Needs ALTER on the cluster.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.scram import alter_user_scram_credentials
 from pykraft.protocol.api import ApiKey

@@ -10,8 +10,6 @@
 Source: ApiVersionsRequest.java, ApiVersionsResponse.java, ApiVersionManager.scala.
 """
 
-from __future__ import annotations
-
 import re
 
 from pykraft.core.image.metadata_version import KRAFT_VERSION

@@ -4,8 +4,6 @@
 - A request-level error sets the top-level code.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.assign_replicas import assign_replicas_to_dirs
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey

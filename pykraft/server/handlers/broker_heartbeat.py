@@ -8,8 +8,6 @@ reports lost and cordoned directories.
 - A request-level error sets the top-level code.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.fencing import is_renewal, process_broker_heartbeat, renew_session
 from pykraft.protocol.api import ApiKey

@@ -6,8 +6,6 @@
 - A request-level error sets the top-level code.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.errors import ApiError
 from pykraft.core.controller.registration import register_broker

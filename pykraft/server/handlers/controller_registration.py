@@ -5,8 +5,6 @@
 - A request-level error sets the top-level code and message.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.controller_registration import register_controller
 from pykraft.protocol.api import ApiKey

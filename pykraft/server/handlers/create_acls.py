@@ -5,8 +5,6 @@
 - Needs ALTER on the cluster.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.acls import check_create_acls_body, create_acls
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey

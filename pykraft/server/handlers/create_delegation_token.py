@@ -5,8 +5,6 @@
 - Needs CREATE_TOKENS on the owner when that is another user.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.tokens import create_delegation_token
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData

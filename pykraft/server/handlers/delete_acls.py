@@ -6,8 +6,6 @@
 - Needs ALTER on the cluster.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.acls import check_delete_acls_body, delete_acls
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey

@@ -7,8 +7,6 @@
   THROTTLING_QUOTA_EXCEEDED, before that only with throttleTimeMs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.core.controller.errors import ApiError

@@ -5,8 +5,6 @@
 - Needs DESCRIBE on the cluster.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from pykraft.core.controller.acls import acls_to_describe, check_describe_acls_body, describe_acls

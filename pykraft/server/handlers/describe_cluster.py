@@ -7,8 +7,6 @@
 - Needs ALTER on the cluster.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.describe_cluster import describe_cluster
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData

@@ -6,8 +6,6 @@
 - Needs DESCRIBE_CONFIGS on the topic or, for other resources, on the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Final

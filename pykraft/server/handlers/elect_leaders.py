@@ -7,8 +7,6 @@
   empty response. Kafka has no such limit.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.election import elect_leaders
 from pykraft.core.controller.errors import partition_limit_error

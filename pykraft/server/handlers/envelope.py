@@ -10,8 +10,6 @@
 Source: EnvelopeUtils.scala, RequestChannel.scala (shouldReturnNotController).
 """
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from typing import Any
 

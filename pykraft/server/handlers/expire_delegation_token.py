@@ -4,8 +4,6 @@
 - A request-level error sets the top-level code.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.tokens import expire_delegation_token
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.expire_delegation_token_request import ExpireDelegationTokenRequestData

@@ -13,8 +13,6 @@
 Left out: sessions (the id is ignored).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.core.controller.authorizer import AclOperation

@@ -10,8 +10,6 @@
 Source: KafkaRaftClient.java (handleFetchSnapshotRequest).
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import cast
 

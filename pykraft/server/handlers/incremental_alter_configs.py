@@ -4,8 +4,6 @@
 - Needs ALTER_CONFIGS on the topic or, for other resources, on the cluster.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.alter_configs import incremental_alter_configs
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.incremental_alter_configs_request import IncrementalAlterConfigsRequestData

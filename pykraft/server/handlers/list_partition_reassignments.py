@@ -4,8 +4,6 @@
 - Needs DESCRIBE on the cluster.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.reassignment import list_partition_reassignments
 from pykraft.protocol.api import ApiKey

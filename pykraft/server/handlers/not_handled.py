@@ -5,8 +5,6 @@
 Source: ControllerApis.scala (the "Unsupported ApiKey" branch).
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pykraft.core.controller.errors import ApiError

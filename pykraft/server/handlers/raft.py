@@ -11,8 +11,6 @@ replicas' times, v2 directory ids and endpoints.
 - DescribeQuorum needs DESCRIBE on the cluster, the others CLUSTER_ACTION.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.raft.events import RaftRequest, RaftResponse
 from pykraft.protocol.api import ApiKey

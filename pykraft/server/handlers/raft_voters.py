@@ -13,8 +13,6 @@ They change the voter set (KIP-853), one change at a time.
 Source: raft/internals/{AddVoter,RemoveVoter,UpdateVoter}Handler.java.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.errors import ApiError
 from pykraft.protocol.api import ApiKey

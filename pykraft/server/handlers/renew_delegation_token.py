@@ -4,8 +4,6 @@
 - A request-level error sets the top-level code.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.tokens import renew_delegation_token
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.renew_delegation_token_request import RenewDelegationTokenRequestData

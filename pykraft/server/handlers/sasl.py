@@ -1,7 +1,5 @@
 """SaslHandshake (17) and SaslAuthenticate (36): a peer authenticates, as `network.sasl_requests` describes."""
 
-from __future__ import annotations
-
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData

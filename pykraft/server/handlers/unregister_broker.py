@@ -5,8 +5,6 @@
 - A request-level error sets the top-level code and message; tools before 4.0 show the code only.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.unregister import unregister_broker
 from pykraft.protocol.api import ApiKey

@@ -7,8 +7,6 @@
 - A request-level error sets the top-level code and message.
 """
 
-from __future__ import annotations
-
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.controller_registration import unregister_controller
 from pykraft.protocol.api import ApiKey

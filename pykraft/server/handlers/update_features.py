@@ -8,8 +8,6 @@
   written after that, so a refusal by either side changes nothing.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pykraft.core.controller.authorizer import AclOperation

@@ -27,8 +27,6 @@ Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kaf
 `tests/with_kafka/oracle/test_broker_requests.py` sends the requests for generated changes to Kafka's own broker code.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping

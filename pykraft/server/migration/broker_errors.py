@@ -5,8 +5,6 @@ name of a new one. Each is logged as one warning, with its possible causes and i
 until the broker rejoins or the controller fails over.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from typing import Final

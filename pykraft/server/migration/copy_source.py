@@ -3,8 +3,6 @@
 Source: KRaftMigrationDriver.areZkBrokersReadyForMigration (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from pykraft.client.zk_reader import Assigned, read_assigned
 from pykraft.core.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.core.migration.entity_znodes import AmbiguousEntityError

@@ -4,8 +4,6 @@ Such a request behaves like an ordinary one. Its `encode` is faster as long as `
 encoded.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import asdict, replace

@@ -10,8 +10,6 @@ attempt first gets the version of `/migration` again. Source: core kafka.zk.Kafk
 (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence

@@ -5,8 +5,6 @@ controller would, by raising ReproducedError. Otherwise it only reports the avoi
 write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 
 from pykraft.core.controller.migration_differences import Difference, DifferencePolicy, ReproducedError

@@ -5,8 +5,6 @@ returns without a restart, it still acts as their leader, and the full metadata 
 for ZooKeeper. It then gets the kept requests first, as if it had only been slow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Reads and writes the znodes that let a leader detect that its metadata log is older than ZooKeeper's state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final

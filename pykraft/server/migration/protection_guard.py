@@ -1,7 +1,5 @@
 """Keeps a controller from beginning a migration that would drop the brokers' authorizer or leave znodes open."""
 
-from __future__ import annotations
-
 from pykraft.client.authorizers import any_has_authorizer, endpoints_of
 from pykraft.client.zk_reader import broker_registrations, has_acl_znodes
 from pykraft.core.controller.configs.controller_config import ControllerConfig

@@ -4,8 +4,6 @@ The check runs when a controller first becomes the leader. By default Kafka take
 cluster usually has none, and all its records count.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.core.log.metadata_log import MetadataLog

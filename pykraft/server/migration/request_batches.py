@@ -6,8 +6,6 @@ When a broker is unfenced, the other brokers get a refresh of its partitions, so
 as offline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

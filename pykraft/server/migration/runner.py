@@ -5,8 +5,6 @@ contain exactly that change. It plans its jobs, such as ZooKeeper writes, later,
 time. A new leader change or timer replaces one that is still pending.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

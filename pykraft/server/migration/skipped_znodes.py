@@ -1,7 +1,5 @@
 """Makes znodes appear missing to readers: those that kafka.zk.ZkData (Kafka 3.9) skips, or that may not be read."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, cast
 

@@ -1,7 +1,5 @@
 """Handles passwords in broker configs during dual write: creates the encoder, and preserves stored secrets."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Staggers reads from new connections and fetching replicas, so that a burst of them does not delay heartbeats."""
 
-from __future__ import annotations
-
 from selectors import EVENT_READ, DefaultSelector
 from typing import Final
 

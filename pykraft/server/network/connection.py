@@ -1,13 +1,11 @@
 """A connection that a listener has accepted, with its authentication state."""
 
-from __future__ import annotations
-
 import math
 import select
 import socket
 from contextlib import suppress
 from itertools import count
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -17,9 +15,7 @@ from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.network.own_connections import OwnConnections
-
-if TYPE_CHECKING:
-    from pykraft.security.login import SaslServerAuthenticator
+lazy from pykraft.security.login import SaslServerAuthenticator
 
 _PEER_HAS_CLOSED: Final = getattr(select, "POLLRDHUP", 0) | select.POLLHUP | select.POLLERR
 """The poll events that mean that the peer has closed. Linux's POLLRDHUP reports that even with unread requests."""

@@ -3,8 +3,6 @@
 Source: core/.../network/SocketServer.scala (reconfigure, ConnectionQuotas).
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 from typing import Final

@@ -1,7 +1,5 @@
 """Looks up the SCRAM credentials and delegation tokens in the cluster's metadata, for SCRAM authentication."""
 
-from __future__ import annotations
-
 import base64
 
 from msgspec.structs import astuple

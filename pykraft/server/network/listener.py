@@ -9,7 +9,7 @@ one if that has been idle for IDLE_S_MIN. The new connection is closed if none c
 reached `max.connections.per.ip`. Source: SocketServer.scala.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - reading the annotations would run the lazy imports
 
 import errno
 import logging
@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import trio
 
@@ -35,10 +35,8 @@ from pykraft.server.network.connection_limits import ConnectionLimits, ListenErr
 from pykraft.server.network.own_connections import OwnConnections
 from pykraft.server.unsent import UnsentResponses
 from pykraft.transport import FRAME_BYTES_MAX, FrameStream
-
-if TYPE_CHECKING:
-    from pykraft.security.login import SaslServerAuthenticator
-    from pykraft.server.network.listener_security import ListenerSecurity
+lazy from pykraft.security.login import SaslServerAuthenticator
+lazy from pykraft.server.network.listener_security import ListenerSecurity
 
 log = logging.getLogger(__name__)
 

@@ -1,7 +1,5 @@
 """Authentication on a listener of a controller or a broker: TLS, client certificates and SASL."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ On a PLAINTEXT listener, voters and clients are all `User:ANONYMOUS`. Voters mus
 able to see its clients denied, so the fixtures tell the two apart by their sockets.
 """
 
-from __future__ import annotations
-
 from weakref import WeakValueDictionary
 
 import trio

@@ -8,10 +8,6 @@
 Source: SaslServerAuthenticator.java, ControllerApis.scala (handleSaslHandshakeRequest, handleSaslAuthenticateRequest).
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import trio
 
 from pykraft.core.controller.configs.controller_config import ControllerConfig
@@ -22,9 +18,7 @@ from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticate
 from pykraft.protocol.messages.sasl_authenticate_response import SaslAuthenticateResponseData
 from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeRequestData
 from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
-
-if TYPE_CHECKING:
-    from pykraft.security.login import SaslServerAuthenticator
+lazy from pykraft.security.login import SaslServerAuthenticator
 
 
 def handshake(

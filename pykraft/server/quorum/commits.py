@@ -1,7 +1,5 @@
 """The leadership checks for appending and acknowledging records, shared by the server and the simulator."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from pykraft.core.raft.node import RaftNode

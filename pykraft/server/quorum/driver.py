@@ -1,7 +1,5 @@
 """Runs the Raft node: passes it requests and time, and carries out its effects in order."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 from collections import deque

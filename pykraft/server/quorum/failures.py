@@ -1,7 +1,5 @@
 """Says why a request to another controller failed, and what to do if that controller runs and rejects it."""
 
-from __future__ import annotations
-
 import os
 from typing import Final, NamedTuple
 

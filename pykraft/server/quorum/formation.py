@@ -3,8 +3,6 @@
 Source: StorageTool.scala and metadata/.../storage/Formatter.java (3.9), for `--standalone` and `--initial-controllers`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Warns when a node has no leader for too long, listing the controllers that it waits for and possible fixes."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, Protocol

@@ -3,8 +3,6 @@
 Source: metadata/.../controller/QuorumController.java (handleLeaderChange, claim, renounce).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from pathlib import Path

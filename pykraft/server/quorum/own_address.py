@@ -1,7 +1,5 @@
 """Decides whether an address leads to this node, without sending anything to the address."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Sequence

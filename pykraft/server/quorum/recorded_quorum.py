@@ -3,8 +3,6 @@
 Source: raft/src/main/java/org/apache/kafka/raft/internals/KRaftControlRecordStateMachine.java (3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pykraft.core.controller.releases import Release

@@ -3,8 +3,6 @@
 Source: metadata/.../image/loader/MetadataLoader.java, core/.../ControllerRegistrationManager.scala.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final

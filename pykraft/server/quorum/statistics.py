@@ -1,7 +1,5 @@
 """Measures the quorum's appends, fetches and requests for the metrics. Source: KafkaRaftMetrics.java."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Final

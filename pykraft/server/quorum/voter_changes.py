@@ -3,8 +3,6 @@
 Source: raft/src/main/java/org/apache/kafka/raft/internals/AddVoterHandler.java, `KRaftVersionUpgrade.java`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager

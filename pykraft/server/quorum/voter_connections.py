@@ -1,7 +1,5 @@
 """Sends requests to the other controllers of the quorum."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from copy import copy
 from typing import Any, Final, NamedTuple

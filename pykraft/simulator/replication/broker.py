@@ -1,7 +1,5 @@
 """A simulated broker that runs the real replica and fetch session code over a simulated network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """The producers and the consumer of a simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count

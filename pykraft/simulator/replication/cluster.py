@@ -1,7 +1,5 @@
 """Runs a simulated cluster with one topic, injects faults into it, and checks that it recovers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache

@@ -1,7 +1,5 @@
 """A simulated controller that applies the real controller operations to a metadata image, without Raft."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final

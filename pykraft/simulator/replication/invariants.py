@@ -1,7 +1,5 @@
 """The invariants of a replicated partition. Only an unclean election or a lost disk may lose records."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Simulates partition replication for one random seed: a sequence of writes and faults, and then the recovery."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.simulator.replication.clients import Consumer, Producers

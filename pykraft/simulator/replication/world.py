@@ -1,7 +1,5 @@
 """The virtual clock and the network of a simulated cluster."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Simulated transactional producers and read_committed consumers that behave like Kafka's Java client."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Partition 0 of the simulated topic takes the place of `__transaction_state`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, cast

@@ -1,7 +1,5 @@
 """The invariants of transactions, as seen by producers and by read_committed consumers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Simulates transactional producers and consumers for one random seed, with faults and log compaction."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from itertools import count

@@ -1,7 +1,5 @@
 """Runs coroutines and delivers requests on the simulation's virtual clock, replacing trio and sockets."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial

@@ -1,10 +1,8 @@
 """The handle of a cluster for asyncio and trio."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Coroutine, Generator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
+from typing import Any, Final, NoReturn, Self
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.faults.mistakes import ArgumentError
@@ -19,10 +17,8 @@ from pykraft.testing.controllers.async_handle import (
     awaitable,
     in_thread,
 )
-
-if TYPE_CHECKING:
-    from pykraft.testing.clusters.chaos.injector import InjectedFault
-    from pykraft.testing.clusters.chaos.run import ChaosRun
+lazy from pykraft.testing.clusters.chaos.injector import InjectedFault
+lazy from pykraft.testing.clusters.chaos.run import ChaosRun
 
 
 class AsyncFault(Front):

@@ -1,7 +1,5 @@
 """The connection settings for each Kafka client library, under that library's option names."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple

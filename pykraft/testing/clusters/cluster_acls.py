@@ -4,8 +4,6 @@ The authorizer denies whatever no ACL allows, as in Kafka. These ACLs let the br
 ACLs. They allow no client to read, write or create a topic of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

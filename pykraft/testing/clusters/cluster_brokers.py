@@ -1,7 +1,5 @@
 """Access to the thread, metadata, replicas and groups of a cluster's brokers, for faults, waits and checks."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Runs log compaction and retention on a test cluster on demand, step by step in the brokers' thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The assignments and the lag of a cluster's consumer groups. All functions run in the brokers' thread."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final

@@ -1,6 +1,6 @@
 """A whole cluster in this process: controllers, and brokers that serve Kafka's clients from memory."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - reading the annotations would run the lazy imports
 
 import errno
 import inspect
@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -73,14 +73,13 @@ from pykraft.testing.controllers.controller_thread import START_TIMEOUT_S
 from pykraft.testing.controllers.quorum_handle import HOST, Quorum, quorum_nodes
 from pykraft.testing.controllers.start import directory_or_temporary, running
 from pykraft.testing.errors import ControllerError, RejectedError
-
-if TYPE_CHECKING:
-    from pykraft.core.image.metadata_image import MetadataImage
-    from pykraft.testing.clusters.chaos.run import ChaosRun
-    from pykraft.testing.clusters.from_log.shape import Shape
-    from pykraft.testing.clusters.from_log.source import LogSource
-    from pykraft.toolkit.log.files.reader import Point
-    from pykraft.toolkit.ui.clients_view import ClientsView
+lazy from pykraft.core.image.metadata_image import MetadataImage
+lazy from pykraft.testing.clusters.chaos.run import ChaosRun, around_block
+lazy from pykraft.testing.clusters.from_log.load import load_shape
+lazy from pykraft.testing.clusters.from_log.shape import Shape
+lazy from pykraft.testing.clusters.from_log.source import LogSource, recorded_state
+lazy from pykraft.toolkit.log.files.reader import Point
+lazy from pykraft.toolkit.ui.clients_view import ClientsView
 
 BROKERS: Final = 3
 RELEASE: Final = "3.9-IV0"
@@ -491,8 +490,6 @@ class Cluster(Quorum):
         ...     while not run.wait(0.01):
         ...         producer.produce("orders", next(orders))
         """
-        from pykraft.testing.clusters.chaos.run import around_block  # See cluster_faults.
-
         options = ChaosOptions(
             seed=seed,
             schedule=schedule,
@@ -601,8 +598,6 @@ class Cluster(Quorum):
 
     def _load(self, shape: Shape) -> None:
         """Load a recorded cluster's metadata. The brokers must already be up, since a registration changes ISRs."""
-        from pykraft.testing.clusters.from_log.load import load_shape
-
         for each in shape.fenced:
             self.brokers[each].shut_down(START_TIMEOUT_S)
         self._group.call(lambda node: node.writer.write(lambda ctx: load_shape(ctx, shape), name="load"))
@@ -757,9 +752,6 @@ def cluster(
     start_topics = [StartTopic(name, partitions, replicas) for name, partitions in topics.items()]
     shape = None
     if from_log is not None:
-        from pykraft.testing.clusters.from_log.shape import Shape
-        from pykraft.testing.clusters.from_log.source import recorded_state
-
         if brokers is not None or racks:
             raise ConfigError("the log has the brokers and their racks: leave out `brokers` and `racks`")
         image, assumed = recorded_state(from_log, until)

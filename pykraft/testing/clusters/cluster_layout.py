@@ -1,7 +1,5 @@
 """Turns the options of a cluster into its brokers' ids, ports and racks, and into Kafka's settings; no IO."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections import Counter

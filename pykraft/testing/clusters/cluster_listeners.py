@@ -4,8 +4,6 @@ The ports in the setting belong to the first broker. For another broker they are
 configured port and the first broker's. Without configured ports, they increase by one per broker.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Writes and reads a cluster's records directly at the leaders, bypassing fault rules and the journal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final

@@ -1,11 +1,17 @@
 """Implements `cluster(security=...)`: creates certificates, a test user, and the broker and client settings."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
+
+lazy import trustme
+lazy from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
 
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
@@ -75,9 +81,6 @@ def _write_certificates(directory: Path, hosts: Iterable[str]) -> tuple[str, str
 
     The broker and client files include the private key.
     """
-    import trustme
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
-
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     ca = trustme.CA(organization_name="pykraft")
     names = dict.fromkeys(["localhost", "127.0.0.1", "::1", *(each.partition("%")[0] for each in hosts)])

@@ -1,7 +1,5 @@
 """Resets a cluster to its initial topics. Deleting the internal topics also removes groups and transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, SupportsIndex

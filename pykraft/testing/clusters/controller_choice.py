@@ -4,8 +4,6 @@ Kafka picks a random unfenced broker (KRaftMetadataCache.getRandomAliveBrokerId)
 that are down or have an injected fault, so that a test's admin client does not hang on one by chance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from random import Random
 

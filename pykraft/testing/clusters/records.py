@@ -1,7 +1,5 @@
 """The record type of the test API, conversions of keys, values and headers, and Java's default partitioner."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

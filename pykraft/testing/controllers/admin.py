@@ -3,8 +3,6 @@
 Each function imports its messages itself, because most tests need none of them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The configuration of a real broker that registers with a controller of a test."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """Finds the serving controller among a test's controllers, and retries calls that a failover interrupts."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The handle of one controller."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from pykraft.core.controller.configs.controller_config import ControllerConfig

@@ -1,7 +1,5 @@
 """Runs one controller in a thread of its own, and calls functions there."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ The same methods serve a single controller and a quorum. The asynchronous handle
 them in a worker thread.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from abc import abstractmethod
@@ -13,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Never, TypeVar, cast, overload
+from typing import Any, Literal, Never, TypeVar, cast, overload
 
 from pykraft.common.blocking import run_blocking
 from pykraft.core.controller.errors import ApiError
@@ -40,13 +38,13 @@ from pykraft.testing.controllers.searches import EventSearch, ImageCondition, Re
 from pykraft.testing.controllers.set_up_calls import SetUpCalls
 from pykraft.testing.controllers.state import HandleState
 from pykraft.testing.errors import ControllerEndedError, ImpossibleWaitError, WaitTimeoutError
-
-if TYPE_CHECKING:
-    from pykraft.broker.mode import BrokerMode
-    from pykraft.protocol.message import Message, RequestMessage
-    from pykraft.server.events import EventName
-    from pykraft.testing.controllers.broker_properties import BrokerProperties
-    from pykraft.toolkit.ui.clients_view import ClientsView
+lazy from pykraft.broker.mode import BrokerMode
+lazy from pykraft.protocol.message import Message, RequestMessage
+lazy from pykraft.server.events import EventName
+lazy from pykraft.testing.controllers.broker_properties import BrokerProperties, broker_properties
+lazy from pykraft.toolkit.ui.clients_view import ClientsView
+lazy from pykraft.toolkit.ui.page_process import start_page_process
+lazy from pykraft.toolkit.ui.serve import UiEndpoint, open_in_browser
 
 log = logging.getLogger(__name__)
 
@@ -574,8 +572,6 @@ class Handle(SetUpCalls):
         `mode="zk"`, or `"zookeeper"`, is for a broker of the cluster that the controller migrates.
         `overrides` are Kafka's keys with `_` for `.`.
         """
-        from pykraft.testing.controllers.broker_properties import broker_properties
-
         check_broker_id(node_id, "node_id")
         if node_id in self._state.history.controller_ids:
             raise self._state.history.not_a_broker(node_id)
@@ -592,9 +588,6 @@ class Handle(SetUpCalls):
         >>> c.ui()
         >>> breakpoint()
         """
-        from pykraft.toolkit.ui.page_process import start_page_process
-        from pykraft.toolkit.ui.serve import UiEndpoint, open_in_browser
-
         place = run_blocking(partial(UiEndpoint.at, "127.0.0.1", 0))
         controllers = {each.config.node_id: each.call for each in self._threads}
         start_page_process(place, "pykraft", self.journal, controllers, self._page_of_clients(), self._node_addresses)

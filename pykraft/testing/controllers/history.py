@@ -1,7 +1,5 @@
 """Keeps the order of a cluster's requests, events and commits, so that a test can search them since a `Mark`."""
 
-from __future__ import annotations
-
 import os
 import re
 import threading

@@ -1,7 +1,5 @@
 """Pauses, steps and resumes the migration of a test's controller."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial

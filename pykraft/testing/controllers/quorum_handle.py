@@ -1,7 +1,5 @@
 """Several controllers of one quorum, for tests of failover."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager

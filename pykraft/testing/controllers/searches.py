@@ -1,7 +1,5 @@
 """Finds the requests, events and metadata states that a test waits for, and builds the errors for timeouts."""
 
-from __future__ import annotations
-
 import dataclasses
 import threading
 from collections import Counter

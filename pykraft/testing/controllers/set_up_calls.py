@@ -1,7 +1,5 @@
 """The methods with which a test sets up topics and configs. They work with pykraft's and Kafka's controllers."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, TypeVar

@@ -1,7 +1,5 @@
 """Starts a group of simulated brokers for a controller or a quorum."""
 
-from __future__ import annotations
-
 import inspect
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,6 +1,6 @@
 """Starts a controller for a test: in a thread for any test, in a nursery for a trio test."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - reading the annotations would run the lazy imports
 
 import atexit
 import inspect
@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakSet
 
 import trio
@@ -30,9 +30,7 @@ from pykraft.testing.blocks import explained_block
 from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.controllers.controller_thread import START_TIMEOUT_S
 from pykraft.testing.controllers.handle import Handle
-
-if TYPE_CHECKING:
-    from pykraft.zookeeper.fake.server import FakeZooKeeper
+lazy from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 _BETWEEN_CONTROLLERS: Final = OwnConnections(NODE_PRINCIPAL)
 _SET_BY_ARGUMENT: Final = {

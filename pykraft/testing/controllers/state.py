@@ -1,7 +1,5 @@
 """The state of a test's `Controller` or `Quorum` that survives restarts: fault rules, recorded requests and events."""
 
-from __future__ import annotations
-
 import tempfile
 import threading
 from collections.abc import Iterator

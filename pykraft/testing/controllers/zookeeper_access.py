@@ -1,7 +1,5 @@
 """Connects to a test's ZooKeeper, in-memory or real, and compares it with the metadata log."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from typing import Final

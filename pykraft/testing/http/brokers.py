@@ -1,9 +1,7 @@
 """The HTTP routes of `pykraft cluster` that control brokers, clean their logs and inject named faults."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Annotated, Any, Final, TypedDict
+from typing import Annotated, Any, Final, TypedDict
 
 import msgspec
 
@@ -14,9 +12,7 @@ from pykraft.server.http import HttpError
 from pykraft.testing.clusters.cluster_handle import Cluster
 from pykraft.testing.http import responses
 from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
-
-if TYPE_CHECKING:
-    from pykraft.testing.clusters.chaos.injector import InjectedFault
+lazy from pykraft.testing.clusters.chaos.injector import InjectedFault
 
 BROKERS: Final = Routes("Brokers of pykraft cluster")
 WAIT_S: Final = 30.0

@@ -1,7 +1,5 @@
 """The routes that kill, start and partition controllers, and that pause their migration."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Annotated, Final
 

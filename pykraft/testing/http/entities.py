@@ -5,8 +5,6 @@ commit has changed. So a wait sees even a state that lasts for one commit. Only 
 controller's thread.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from itertools import islice

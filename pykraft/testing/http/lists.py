@@ -1,7 +1,5 @@
 """Filtering and waiting, shared by the routes of the HTTP control interface that return lists."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Annotated, Any, Final, get_type_hints

@@ -1,7 +1,5 @@
 """The routes that return and wait for requests, events and metadata."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress

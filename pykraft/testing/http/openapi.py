@@ -1,7 +1,5 @@
 """Describes tables of routes as an OpenAPI 3.1 document."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from http import HTTPStatus
 from types import NoneType

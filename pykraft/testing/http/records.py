@@ -1,7 +1,5 @@
 """The routes of `pykraft cluster` that write and read records, and wait for consumer groups."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from contextlib import suppress
 from typing import Annotated, Final, TypedDict

@@ -1,7 +1,5 @@
 """The HTTP routes of `pykraft log serve` that advance the replay of a recorded metadata log."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final, TypedDict
 
 import msgspec

@@ -4,8 +4,6 @@ A route is a function `(target, arguments) -> response`. Request validation, the
 the documentation are all derived from the function's annotations and docstring.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass

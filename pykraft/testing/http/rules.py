@@ -1,7 +1,5 @@
 """The routes for fault rules."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterable, Mapping
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Runs controllers for a CLI command through a test `Handle`, and serves their HTTP control interface."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The routes that set up a test: topics, configs, leaders and brokers."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta

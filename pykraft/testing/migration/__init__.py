@@ -20,3 +20,7 @@ These invariants hold:
 
 Read `handle`, `stages` and `nodes` first.
 """
+
+from pykraft.common.host import require_importable
+
+require_importable()

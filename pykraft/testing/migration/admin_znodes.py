@@ -1,7 +1,5 @@
 """The znodes below /admin, through which tools ask a ZooKeeper-mode controller for work. Source: ZkData.scala."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import msgspec

@@ -3,8 +3,6 @@
 The original messages address an operator, who has a plan file, shell commands and firewalls.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The handle with which a test changes the mode and the disks of a migration's controllers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The handle of a migration in a test, and of its brokers."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress

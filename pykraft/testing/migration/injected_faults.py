@@ -1,7 +1,5 @@
 """Keeps the migration's health checks from blocking on problems that a test's own fault rules have caused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The handle of Apache Kafka's controllers in a migration test, which reaches them over the network."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, NoReturn, TypeVar

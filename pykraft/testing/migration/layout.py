@@ -1,7 +1,5 @@
 """Describes the cluster that a migration test begins with: its nodes, their settings and its znodes."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Adapters that let the migration orchestrator migrate a local cluster, optionally tolerating injected faults."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ settings are recorded. All its listeners are PLAINTEXT, so every connection is U
 user. This module does no IO.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

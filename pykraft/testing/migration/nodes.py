@@ -3,8 +3,6 @@
 The migration plan's commands, such as `restart 3`, are executed as Python calls instead of in a shell.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping

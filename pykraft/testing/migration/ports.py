@@ -1,7 +1,5 @@
 """Reserves the ports of a local migration's nodes while they are down, so that no request reaches another process."""
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """The processes of a local migration: Apache Kafka's brokers, and Apache Kafka's or pykraft's controllers."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The nodes of a local migration with Java: Apache Kafka's brokers, with Apache Kafka's or pykraft's controllers."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Collection, Iterable, Mapping

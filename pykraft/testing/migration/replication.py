@@ -4,8 +4,6 @@ With `ByRequests`, each partition leader acts on the metadata that the brokers h
 clusters, derives the ISR changes from the controller's image.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Starts and stops the simulated brokers of a local migration."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial

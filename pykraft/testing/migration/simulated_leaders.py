@@ -5,8 +5,6 @@ leader and leader epoch as its leader. Each broker knows only what it was sent, 
 Source: Partition.scala (maybeExpandIsr, maybeShrinkIsr) in Kafka 3.9.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """The nodes of a local migration without Java: pykraft's controllers and simulated brokers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path

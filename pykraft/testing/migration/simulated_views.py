@@ -1,7 +1,5 @@
 """Gives the orchestrator the metadata of simulated brokers, which store no records."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Takes local nodes through the stages of a migration, with the orchestrator of `pykraft migration run`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs pykraft's controllers in threads for a local migration. Their test handle stays valid across mode changes."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Mapping
 from functools import partial

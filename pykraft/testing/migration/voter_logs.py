@@ -1,7 +1,5 @@
 """Reads the metadata log from the disks of a local migration's controllers, when their quorum cannot serve it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path

@@ -5,8 +5,6 @@ registered brokers, and the controller obeys what tools write: new topics and pa
 Source: KafkaController, TopicDeletionManager, PartitionStateMachine and ReplicaStateMachine (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What simulated brokers do in ZooKeeper: they register, elect a controller, and let it work when znodes change."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Describes a cluster's clients in the report of a failed test: their errors, groups and last requests."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

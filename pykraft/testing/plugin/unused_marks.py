@@ -3,8 +3,6 @@
 They are not reported as Python warnings, which would fail the tests of users who turn warnings into errors.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Collection, Iterable, Iterator
 from functools import cache
@@ -13,6 +11,11 @@ from typing import Final
 import pytest
 
 from pykraft.common.spelling import nearest, unit_note
+lazy from pykraft.core.controller.configs.broker_definitions import broker_config_synonyms
+lazy from pykraft.core.controller.configs.release_definitions import broker_definitions
+lazy from pykraft.core.controller.known_keys import KNOWN
+lazy from pykraft.core.controller.releases import RELEASES
+lazy from pykraft.testing import kafka_cluster, kafka_migration
 
 _OF_REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster", "kafka_migration")
 _PREFIXES: Final = (
@@ -67,8 +70,6 @@ def notes_on_keywords(mark: pytest.Mark) -> Iterator[str]:
     """
     if mark.name not in _OF_REAL_BROKERS:
         return
-    from pykraft.testing import kafka_cluster, kafka_migration
-
     start = kafka_migration if mark.name == "kafka_migration" else kafka_cluster
     options = [name for name in inspect.signature(start).parameters if name not in ("folder", "overrides")]
     for word in mark.kwargs:
@@ -84,17 +85,11 @@ def notes_on_keywords(mark: pytest.Mark) -> Iterator[str]:
 
 def _is_kafka_setting(key: str) -> bool:
     """Return whether the broker of any supported release reads a key, which may have a listener's prefix."""
-    from pykraft.core.controller.configs.broker_definitions import broker_config_synonyms
-
     return key.startswith(_PREFIXES) or not _kafka_settings().isdisjoint(broker_config_synonyms(key))
 
 
 @cache
 def _kafka_settings() -> frozenset[str]:
-    from pykraft.core.controller.configs.release_definitions import broker_definitions
-    from pykraft.core.controller.known_keys import KNOWN
-    from pykraft.core.controller.releases import RELEASES
-
     return KNOWN.union(*map(broker_definitions, RELEASES))
 
 

@@ -1,7 +1,5 @@
 """Tracks controllers and real nodes for the pytest plugin: the fault rules of each test, and failure reports."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack

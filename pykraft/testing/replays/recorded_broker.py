@@ -1,7 +1,5 @@
 """Configures a real broker's listener and log directories to match a broker in a replayed metadata log."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path

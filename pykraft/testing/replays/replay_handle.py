@@ -1,7 +1,5 @@
 """The test handle of a replay, which serves a recorded metadata log to brokers step by step."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Errors and warnings about recorded logs."""
 
-from __future__ import annotations
-
 import logging
 from functools import lru_cache
 from pathlib import Path

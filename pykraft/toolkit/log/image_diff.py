@@ -1,7 +1,5 @@
 """Finds the differences between two metadata images, for `log diff` and the web UI."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Maps temporary files, such as unpacked archives, back to the user's input paths, for use in messages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 _origins: dict[Path, Path] = {}

@@ -1,7 +1,5 @@
 """The public API for reading a metadata log: `pykraft.open_log` and `RecordedLog`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Users put these ids in a plan's `accept` list, so a code must never be renamed.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum, unique
 
 

@@ -3,8 +3,6 @@
 As in Apache Kafka, a controller that becomes active without zookeeper.metadata.migration.enable writes POST_MIGRATION.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

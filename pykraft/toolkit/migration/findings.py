@@ -1,7 +1,5 @@
 """Findings of the checks before and during a migration, their ids, and the ids that an operator has accepted. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from enum import StrEnum

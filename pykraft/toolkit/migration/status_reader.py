@@ -1,7 +1,5 @@
 """Reads all facts of a migration's status, for `migration status`, `migration wait` and the web UI."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

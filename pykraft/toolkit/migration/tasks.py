@@ -1,7 +1,5 @@
 """Helpers for running trio background tasks for the duration of an `async with` block."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 

@@ -7,8 +7,6 @@ addresses in DescribeCluster and DescribeQuorum.
 Source: KafkaRaftClient.java, NodeToControllerChannelManager.scala.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

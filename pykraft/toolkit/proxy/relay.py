@@ -1,7 +1,5 @@
 """A proxy between brokers and controllers that passes every request and response through the fault injection gate."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from functools import partial

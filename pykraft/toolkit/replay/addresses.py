@@ -1,7 +1,5 @@
 """Rewrites the addresses in replayed records, since live brokers connect to the brokers and voters named there."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Rejects the requests with which an admin client would change the metadata of a replay."""
 
-from __future__ import annotations
-
 from typing import Final, NoReturn
 
 from pykraft.core.controller.errors import ApiError

@@ -1,7 +1,5 @@
 """Steps through a recorded log, releasing its batches (making them fetchable) and reporting what they change."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from itertools import chain

@@ -1,7 +1,5 @@
 """Tracks how far each broker has fetched and applied the metadata log that is being replayed."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pykraft.common import real_time

@@ -4,8 +4,6 @@ It runs the in-memory broker's request handlers on the replayed metadata image, 
 replay has reached.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from copy import copy

@@ -1,7 +1,5 @@
 """Stores the part of a recorded log that has been replayed, in a directory that the web UI and log commands read."""
 
-from __future__ import annotations
-
 import weakref
 from array import array
 from bisect import bisect_left, bisect_right

@@ -5,8 +5,6 @@ AssignReplicasToDirs get responses but write no records, and a recorded broker g
 requests that would change metadata are rejected. A second listener serves admin clients.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack

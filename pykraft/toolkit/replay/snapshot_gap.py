@@ -4,8 +4,6 @@ A node leaves such a gap if it stops just after it has fetched a snapshot. A rep
 cannot cross the gap.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Detects from a broker's recorded requests whether it lags behind a replay because they are timing out."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads ahead in a replayed log, once for all searches and for the changes that a release reports."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from itertools import groupby

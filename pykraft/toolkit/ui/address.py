@@ -1,7 +1,5 @@
 """The query parameters of the web UI's URLs: the position in the history, and the selections and filters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, Literal, Self
 from urllib.parse import urlencode

@@ -3,8 +3,6 @@
 They are kept in an unnamed temporary file, one JSON array per line, since a large cluster has a million in a week.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

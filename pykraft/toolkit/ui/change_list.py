@@ -1,7 +1,5 @@
 """Lists metadata changes: those around the selected step, search results, or a broker's or topic's history."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Wakes the browser's long-polling requests when a page has new content."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import trio

@@ -1,7 +1,5 @@
 """Renders the web UI's clients page: a chaos run's result, a fault timeline, consumer groups and partitions."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final

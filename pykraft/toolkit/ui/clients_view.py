@@ -1,7 +1,5 @@
 """The data that the clients page shows. It is plain data, so that it can be sent to the UI process."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The UI page of a metadata log: the list of changes, the cluster's state at the selected change, and the timeline."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Renders the differences that `pykraft log diff` finds between two moments, grouped by kind of metadata."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from copy import copy

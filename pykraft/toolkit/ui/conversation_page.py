@@ -1,7 +1,5 @@
 """The web UI's requests page: a journal's requests, the selected request's fields, and a timeline by node."""
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections import Counter

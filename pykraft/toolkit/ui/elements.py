@@ -3,8 +3,6 @@
 Text never becomes markup: it is escaped in HTML, and the browser script creates text nodes from the JSON.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from html import escape
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Exports a web UI page with its views, script and styles as one HTML file that works offline, without pykraft."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 

@@ -1,7 +1,5 @@
 """Suggests the fault rule that gives a later run's request the same outcome as a recorded request."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator, Mapping

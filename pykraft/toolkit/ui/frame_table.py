@@ -1,7 +1,5 @@
 """Renders a request and its response as tables that show each field's name, value and raw bytes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import islice

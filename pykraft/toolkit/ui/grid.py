@@ -5,8 +5,6 @@ behind appears as a column of hollow squares. If there are too many partitions f
 of replica states instead.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
 from functools import cache, lru_cache

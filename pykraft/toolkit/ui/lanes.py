@@ -1,7 +1,5 @@
 """Draws the rows (lanes) of a timeline. Every change gets the same width, so idle time takes no space."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The UI process of a running controller, which serves the pages of its cluster, its requests and its clients."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import threading

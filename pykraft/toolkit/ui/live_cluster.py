@@ -1,7 +1,5 @@
 """The cluster page of a running controller or quorum. It follows the leader, or says why it cannot."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping

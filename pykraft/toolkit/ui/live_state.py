@@ -1,7 +1,5 @@
 """Asks the controllers of a process for what is not in their logs: which of them leads, and how far others lag."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

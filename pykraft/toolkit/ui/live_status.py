@@ -1,7 +1,5 @@
 """Repeats `pykraft migration status` and `pykraft zk diff` in the UI process, while the migration tab is open."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Renders the migration tab: the stages and the next step, ZooKeeper's lag, and its differences from the log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The parts that all UI pages share: reading their source, the header, and the timeline's slider."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile

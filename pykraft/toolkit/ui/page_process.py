@@ -4,8 +4,6 @@ That process reads the metadata log itself. It receives the recorded requests th
 controllers' other state through two others.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Cuts a long list into pages, and renders the line that says how much is missing and leads to the rest."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

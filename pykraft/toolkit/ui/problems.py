@@ -1,7 +1,5 @@
 """Renders the list of diagnosed problems at the top of the web UI's cluster page."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Formats the keys and values of Kafka records for display in the web UI."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.toolkit.ui.elements import shortened

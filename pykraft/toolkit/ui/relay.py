@@ -4,8 +4,6 @@ The reads pass neither fault rules nor the journal, so an open page does not cha
 they also reach a ZooKeeper in memory. The controller only passes data on: the UI process decodes and compares it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial

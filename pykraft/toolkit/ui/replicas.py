@@ -1,7 +1,5 @@
 """Renders the table of the metadata log's voters and observers, with their replication lag."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The web UI's request list: summarizes each request, renders its row, and searches the rows."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Matches the words in a page's search field against the rows of a list."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

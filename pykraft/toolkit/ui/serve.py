@@ -1,7 +1,5 @@
 """Serves a UI page over HTTP, while background threads read its data."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """The UI's HTTP routes: a page's HTML, its script, and updated views as JSON."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Keeps the changes that `pykraft log history` prints for a broker, a topic or a partition, by timeline step."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from itertools import groupby

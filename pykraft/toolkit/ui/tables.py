@@ -1,7 +1,5 @@
 """Renders the tables of configs, quotas, ACLs, users, nodes and elections."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from functools import lru_cache
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Renders a cluster's timeline: the active controller, each broker's state, and the unhealthy partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Collects the timeline's data: the quorum leaders, each broker's state, and the counts of unhealthy partitions."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Serves the in-memory ZooKeeper to network clients, on loopback and in a thread of its own."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

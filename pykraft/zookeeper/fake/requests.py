@@ -3,8 +3,6 @@
 Source: zookeeper-server FinalRequestProcessor, PrepRequestProcessor and DigestAuthenticationProvider (3.8.4).
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from base64 import b64encode

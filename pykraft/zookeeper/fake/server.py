@@ -5,14 +5,13 @@ result codes, counters of sequential znodes, ephemeral znodes, access lists, ses
 faults: a lost connection before or after a request was applied, an expired session, NO_AUTH for a znode, delays.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - reading the annotations would run the lazy imports
 
 import enum
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING
 
 import trio
 from msgspec import structs
@@ -50,9 +49,7 @@ from pykraft.zookeeper.port import (
     largest_path,
     request_bytes,
 )
-
-if TYPE_CHECKING:
-    from pykraft.zookeeper.fake.listener import Listener
+lazy from pykraft.zookeeper.fake.listener import Listener
 
 
 class FaultKind(enum.Enum):
@@ -127,8 +124,6 @@ class FakeZooKeeper:
     @property
     def address(self) -> str:
         """The connect string for any ZooKeeper client. Its first use opens a port on loopback."""
-        from pykraft.zookeeper.fake.listener import Listener
-
         with self.lock:
             if not self._may_listen:
                 raise NotConnectedError("this ZooKeeper has no address any more, since its cluster has ended")

@@ -4,8 +4,6 @@ A session outlives its connection until its timeout, whereas logins and watches 
 zookeeper-server ZooKeeperServer and SessionTrackerImpl (3.8.4).
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Seeds ZooKeeper with the znodes of a small cluster, as brokers of Kafka 3.x write them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import Final

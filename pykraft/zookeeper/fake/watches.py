@@ -1,7 +1,5 @@
 """The one-time watches of a connection to the in-memory ZooKeeper. Source: zookeeper-server WatchManager, DataTree."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Iterator
 from typing import Final

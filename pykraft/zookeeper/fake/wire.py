@@ -3,8 +3,6 @@
 `pykraft.zookeeper.jute` has the client's direction. Source: zookeeper-jute zookeeper.jute, zookeeper-server ZooDefs.
 """
 
-from __future__ import annotations
-
 import enum
 import struct
 from collections.abc import Callable, Collection, Iterator

@@ -1,7 +1,5 @@
 """A test harness that runs controller operations on one metadata image, with a manual clock and no server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """CreateAcls, DeleteAcls, DescribeAcls: codes, filters, and the records that are written."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The records that a new leader writes on activation, depending on the content of the log."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """AlterPartition: the checks in their order, and what an accepted ISR leads to."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

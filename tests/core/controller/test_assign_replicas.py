@@ -1,7 +1,5 @@
 """Tests of how the controller handles AssignReplicasToDirs requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller.assign_replicas import assign_replicas_to_dirs

@@ -1,7 +1,5 @@
 """Admin operations write their records in one batch, so a request is applied completely or not at all."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The authorizer's rules, its ACL index compared with a linear scan, and authorization in each operation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

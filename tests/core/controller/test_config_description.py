@@ -1,7 +1,5 @@
 """DescribeConfigs: values, sources and synonyms."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

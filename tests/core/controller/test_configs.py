@@ -1,7 +1,5 @@
 """IncrementalAlterConfigs and AlterConfigs: checks, their order, and the records that are written."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing of the controller's configuration, compared with Kafka's config definitions."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.config.errors import ConfigError

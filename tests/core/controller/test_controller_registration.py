@@ -1,7 +1,5 @@
 """Tests how the active controller handles ControllerRegistration requests and writes its own registration."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller.controller_registration import own_registration, register_controller, unregister_controller

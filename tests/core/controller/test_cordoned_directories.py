@@ -1,7 +1,5 @@
 """Log directories that get no new replicas (KIP-1066), from metadata.version 4.3-IV0 on."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 A timed test takes the fastest of a few runs. Its limit is ten times what the operation needs on a slow core.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

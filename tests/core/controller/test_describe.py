@@ -1,7 +1,5 @@
 """DescribeCluster on a controller: registered controllers, and refusals by version and endpoint type."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller.describe_cluster import describe_cluster

@@ -1,7 +1,5 @@
 """ElectLeaders, preferred balancing and unclean elections."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller import election

@@ -3,8 +3,6 @@
 The election rules are compared with Kafka's in tests/with_kafka/oracle.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller.alter_configs import OpType, alter_configs, incremental_alter_configs

@@ -3,8 +3,6 @@
 `tests/with_kafka/kafka/test_admin_differential.py` compares thousands of messages with Kafka's own.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of UpdateFeatures: which upgrades and downgrades are allowed, and which nodes must support the new level."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller.features import UpgradeType, update_features

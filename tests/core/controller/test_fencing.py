@@ -1,7 +1,5 @@
 """How fencing, unfencing and shutting down brokers change partition leaders and ISRs."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller import fencing

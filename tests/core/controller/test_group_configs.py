@@ -1,7 +1,5 @@
 """Tests of group configs: the keys that each release supports, value validation, and authorization."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests broker sessions, and the broker state transitions caused by heartbeats and session expiry."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """Random sequences of operations preserve the invariants of the cluster, its image and its deltas."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Controller mutation quotas: selecting and refilling token buckets, and rejecting or throttling requests."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

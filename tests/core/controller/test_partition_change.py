@@ -1,7 +1,5 @@
 """Building the minimal PartitionChangeRecord for changes of leader, ISR, epochs, replicas and directories."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

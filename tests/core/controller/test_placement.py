@@ -1,7 +1,5 @@
 """Striped replica placement: its invariants and its balance across brokers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -1,7 +1,5 @@
 """Tests of AllocateProducerIds: blocks are consecutive, and a request needs the current broker epoch."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller.errors import ApiError

@@ -1,7 +1,5 @@
 """AlterClientQuotas: entities, keys, values, and the records that are written."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

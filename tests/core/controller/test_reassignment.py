@@ -1,7 +1,5 @@
 """Moving partitions to other replicas, cancelling and listing moves."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """BrokerRegistration: every check, in its order, and what a registration leads to, by Kafka release."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Behavior that differs between Kafka releases, tested with the release before and after each change."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Emulating a Kafka release: its metadata versions, its bootstrap records and the requests that it rejects."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

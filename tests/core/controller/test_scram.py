@@ -1,7 +1,5 @@
 """AlterUserScramCredentials: checks, their order, and the keys that are written."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

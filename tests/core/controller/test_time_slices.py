@@ -1,7 +1,5 @@
 """Long operations run in time slices. Metadata may change between slices, and all records are written together."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from types import FrameType

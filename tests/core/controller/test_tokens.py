@@ -1,7 +1,5 @@
 """Tests of delegation tokens: who may request them, their lifetimes, and the records that are written."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from collections.abc import Sequence

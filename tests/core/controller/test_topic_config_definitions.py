@@ -1,7 +1,5 @@
 """Topic configs: values on both sides of their limits, and values that rule each other out."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.config.values import ConfigValueError

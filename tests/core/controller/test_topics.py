@@ -1,7 +1,5 @@
 """CreateTopics, DeleteTopics and CreatePartitions: each check, and what is written."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that aborting a metadata transaction keeps the broker changes made while the transaction was open."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.controller.activation import activation_records

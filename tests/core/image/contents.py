@@ -1,7 +1,5 @@
 """The contents of an image in a form that can be compared, and its indexes computed independently."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pykraft.core.image.metadata_image import MetadataImage

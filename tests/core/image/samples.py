@@ -1,7 +1,5 @@
 """Generates metadata records other than broker and topic records, with few distinct keys so that they collide."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from pykraft.protocol.record_frame import ApiMessageAndVersion

@@ -1,7 +1,5 @@
 """The fast paths of replay give the same result as decoding and applying each record."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import patch

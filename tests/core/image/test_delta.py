@@ -1,7 +1,5 @@
 """Tests splitting a `MetadataDelta` into smaller parts, and merging deltas."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.image.delta import MetadataDelta, TopicDelta

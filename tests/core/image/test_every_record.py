@@ -3,8 +3,6 @@
 These tests fail if a record type is added without all the steps in docs/internals/adding-a-record.md.
 """
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

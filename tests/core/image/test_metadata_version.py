@@ -1,7 +1,5 @@
 """Levels of metadata.version: their names and what each enables."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.image.metadata_version import (

@@ -1,7 +1,5 @@
 """Replay of records: what each changes, what is refused, and what the delta holds."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Replaying a snapshot reproduces the metadata image, even if the image changed while the snapshot was taken."""
 
-from __future__ import annotations
-
 import weakref
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Appends to a log until it is killed, and prints each end offset once it is acknowledged; run by test_kill."""
 
-from __future__ import annotations
-
 import os
 import random
 import sys

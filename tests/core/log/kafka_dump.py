@@ -1,7 +1,5 @@
 """Runs Kafka's own kafka-dump-log on a segment or a checkpoint, and parses its output."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

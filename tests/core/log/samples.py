@@ -1,7 +1,5 @@
 """Batches and directories that the log's tests share."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Record batches are encoded byte for byte as Kafka does, and malformed ones are rejected."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """kafka-dump-log can read a snapshot that pykraft writes from a real controller's log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

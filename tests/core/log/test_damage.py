@@ -3,8 +3,6 @@
 The nightly profile (PYKRAFT_PROFILE=nightly) tests every position, and the others a sample.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from pathlib import Path

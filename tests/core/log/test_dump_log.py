@@ -1,7 +1,5 @@
 """Kafka's own kafka-dump-log reads the logs we write."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The small files beside the log: lock, checkpoints, quorum-state, meta.properties."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """Acknowledged appends survive when the writing process gets SIGKILL after a random number of appends."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests `MetadataLog`: appends, reads, segment rolling, leader epochs, invalid calls and disk failures."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """A follower whose log differs from the leader's truncates it, or replaces it with the leader's snapshot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 With `truncate_damaged`, the log is truncated at that damage instead.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots are written atomically, validated when the log is opened, and deleted along with old segments."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Callable
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Fixtures for the migration tests, including the fake and real ZooKeeper from `tests/zookeeper`."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.zookeeper.conftest import harness as harness

@@ -37,8 +37,6 @@ Commands that change the metadata and notify the driver, normally with a delta:
     load_image                  report that a snapshot has replaced the whole image
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Runs a controller's metadata writer and migration runner against ZooKeeper, without disk, sockets or brokers."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence

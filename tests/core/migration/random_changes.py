@@ -1,7 +1,5 @@
 """Generates random metadata records that are valid for a given image, for testing dual write."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A small ZooKeeper tree to migrate, and records that change it."""
 
-from __future__ import annotations
-
 import json
 
 from pykraft.protocol.records.partition_record import PartitionRecord

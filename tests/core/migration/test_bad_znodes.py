@@ -4,8 +4,6 @@ The controller neither exits nor copies partial data. The migration waits, names
 once the znode is repaired.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Tests metadata changes that are made, and possibly reverted, while ZooKeeper is being reconciled with the log."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how a KRaft controller claims the controller role in ZooKeeper, and how its later writes are fenced."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import nullcontext

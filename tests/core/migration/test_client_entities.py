@@ -1,7 +1,5 @@
 """Tests how quotas, SCRAM credentials and encrypted passwords are encoded in ZooKeeper."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from random import Random

@@ -1,7 +1,5 @@
 """Tests copying ZooKeeper's metadata into KRaft records, including the handling of unreadable znodes."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from random import Random

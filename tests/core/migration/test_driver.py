@@ -1,7 +1,5 @@
 """Unit tests of the migration driver that need parameters, loops or patched limits. The rest are in `scenarios/`."""
 
-from __future__ import annotations
-
 from dataclasses import FrozenInstanceError, fields
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """Runs the scenario files of the migration driver. `driver_harness.py` lists their commands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.core.migration.driver_harness import DriverHarness

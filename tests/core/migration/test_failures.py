@@ -1,7 +1,5 @@
 """Tests a small migration under lost ZooKeeper requests, outages, controller crashes and leader changes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

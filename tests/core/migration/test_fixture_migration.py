@@ -1,7 +1,5 @@
 """Repeats a recorded Kafka 3.9.1 migration, and expects the same migrated records and the same dual writes."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from itertools import groupby

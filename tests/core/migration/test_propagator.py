@@ -1,7 +1,5 @@
 """The control requests that ZooKeeper-mode brokers get for each change of the image."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.image.metadata_image import MetadataImage

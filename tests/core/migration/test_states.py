@@ -1,7 +1,5 @@
 """Tests the migration driver's state transitions and `ZkMigrationLeadershipState`."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The ZooKeeper writes for a whole image, and for configs, quotas, credentials, producer ids, ACLs and tokens."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests on random metadata that a reconcile finds nothing to write after incremental writes or an earlier reconcile."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

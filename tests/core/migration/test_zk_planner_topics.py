@@ -1,7 +1,5 @@
 """The ZooKeeper writes for topics and partitions, planned from a delta or by reconciliation."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A metadata image paired with a fake ZooKeeper for testing dual write, and builders for metadata records."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pykraft.client.zk_reader import read_contents

@@ -23,8 +23,6 @@ node.
     shut_down                           begin the node's shutdown
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """A fake log, request builders and response accessors for the tests of `RaftNode`."""
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_right
 from typing import Any

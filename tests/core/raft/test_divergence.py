@@ -1,7 +1,5 @@
 """Tests how the leader classifies a Fetch's offset and epoch: valid, diverging, or in need of a snapshot."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

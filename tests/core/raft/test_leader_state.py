@@ -1,7 +1,5 @@
 """The leader's tracking of replicas and of the high watermark."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.raft import states

@@ -1,7 +1,5 @@
 """Tests a `RaftNode`'s startup and DescribeQuorum responses. Multi-step tests are in `scenarios/`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A node's responses to Vote, BeginQuorumEpoch and EndQuorumEpoch."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A leader's responses to Fetch: errors, records and divergence. Fetches that wait are tested in `scenarios/`."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A `RaftNode` keeps its invariants under any sequence of events and restarts."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """pykraft's leader responds to recorded broker fetches exactly as Kafka's controller did."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

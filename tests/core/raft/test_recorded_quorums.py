@@ -5,8 +5,6 @@ from the recorded messages. Fetches are compared only by error, leader and diver
 recorded.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests which transitions between Raft roles are allowed."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.raft.roles import TRANSITIONS, IllegalTransitionError, Role, check_transition

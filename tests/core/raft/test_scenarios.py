@@ -1,7 +1,5 @@
 """Runs the scenario files of a single-voter quorum. `quorum_harness.py` lists their commands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.core.raft.quorum_harness import QuorumHarness

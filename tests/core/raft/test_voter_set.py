@@ -1,7 +1,5 @@
 """Voter sets in the log, and how a leader's state follows their changes."""
 
-from __future__ import annotations
-
 from pykraft.core.raft.states import LeaderState
 from pykraft.core.raft.voter_set import KRAFT_VOTERS, RecordedVoters, ReplicaKey, VoterHistory, VoterNode, VoterSet
 

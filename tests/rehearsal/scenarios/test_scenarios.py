@@ -1,7 +1,5 @@
 """Every scenario passes, and `pykraft scenario run` reports that."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

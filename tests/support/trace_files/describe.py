@@ -1,7 +1,5 @@
 """Formats events and effects of any type as text for the traces in scenario files."""
 
-from __future__ import annotations
-
 import dataclasses
 import textwrap
 from collections.abc import Collection, Iterator, Mapping, Sequence, Sized

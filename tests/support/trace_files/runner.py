@@ -13,8 +13,6 @@ The commands are the public methods of the harness that runs the file, and each 
 docstring. Arguments are positional or named, and lists are comma-separated: `voters=1,2`.
 """
 
-from __future__ import annotations
-
 import difflib
 import inspect
 import shlex

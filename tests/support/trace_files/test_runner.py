@@ -1,7 +1,5 @@
 """Tests running and rewriting scenario files, and formatting values for their traces."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum

@@ -1,7 +1,5 @@
 """`pykraft controller --control` as a process, used as a test in another language would use it."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 
 from pykraft.broker.broker import SimulatedBroker, running

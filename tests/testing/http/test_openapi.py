@@ -4,8 +4,6 @@ Requests fuzzed from the schema must cause no status 500 and no response that vi
 PYKRAFT_PROFILE=nightly the fuzzer runs longer.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from itertools import cycle

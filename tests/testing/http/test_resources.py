@@ -1,7 +1,5 @@
 """The control interface of a running controller, as a program in another process uses it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

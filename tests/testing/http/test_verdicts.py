@@ -1,7 +1,5 @@
 """Tests the HTTP control API: waits match only the intended events, and rules, resets and topic changes work."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from contextlib import suppress

@@ -3,8 +3,6 @@
 `python -m tests.toolkit.log.recorder 4.4.0` regenerates tests/data/replay/4.4.0.
 """
 
-from __future__ import annotations
-
 import itertools
 import lzma
 import os

@@ -1,7 +1,5 @@
 """Sample metadata logs for tests, including logs of five Kafka releases with their kafka-dump-log output."""
 
-from __future__ import annotations
-
 import contextlib
 import lzma
 import random

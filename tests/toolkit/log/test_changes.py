@@ -1,7 +1,5 @@
 """The sentences that describe each change in a metadata log."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

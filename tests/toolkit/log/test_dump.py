@@ -1,7 +1,5 @@
 """Compares the output of `log dump` with the recorded output of each release's kafka-dump-log."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

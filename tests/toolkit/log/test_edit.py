@@ -1,7 +1,5 @@
 """`log edit` writes a valid copy of a log that differs only by the requested edits."""
 
-from __future__ import annotations
-
 import filecmp
 import json
 import re

@@ -1,7 +1,5 @@
 """`log explain` labels each byte of a batch exactly once, with its decoded value."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.core.log.batch import CONTROL_ATTRIBUTE, CRC_START, batch_crc, encode_batch

@@ -1,7 +1,5 @@
 """`log export` writes a Parquet table for each record type."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from pathlib import Path

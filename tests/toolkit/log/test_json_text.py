@@ -1,7 +1,5 @@
 """Tests that `json_text` writes valid JSON, and escapes strings as Java's Jackson library does."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

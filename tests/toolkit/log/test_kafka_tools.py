@@ -1,7 +1,5 @@
 """Compares `log dump` with kafka-dump-log, on freshly written logs and on damaged ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that `History` can rebuild the metadata image after any change in a log, with random access."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator

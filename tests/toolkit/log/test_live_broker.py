@@ -1,7 +1,5 @@
 """A real KRaft broker loads a recorded metadata log, and returns matching Metadata responses."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import time

@@ -1,7 +1,5 @@
 """Metadata images at an offset or a time, their differences, and bisecting a log."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, timezone

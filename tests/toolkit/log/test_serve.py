@@ -1,7 +1,5 @@
 """The responses that a broker gets from `log serve`, which serves a recorded metadata log."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

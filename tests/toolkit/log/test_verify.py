@@ -1,7 +1,5 @@
 """`log verify` reports nothing for an intact log, and reports where a damaged log is damaged."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

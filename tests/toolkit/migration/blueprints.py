@@ -4,8 +4,6 @@
 them with real Kafka. The expected results, `hazards` and `session_ms`, are independent of pykraft's own tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path

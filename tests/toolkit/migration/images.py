@@ -1,7 +1,5 @@
 """Metadata images of a migrating cluster."""
 
-from __future__ import annotations
-
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import ZkMigrationState
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord

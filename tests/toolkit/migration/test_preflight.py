@@ -1,7 +1,5 @@
 """Tests the migration preflight's blockers and warnings by introducing problems into a healthy cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the table of which nodes read each setting. tests/with_kafka/oracle compares its keys with Kafka's."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 
 import pytest

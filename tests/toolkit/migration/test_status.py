@@ -1,7 +1,5 @@
 """Tests the stages in `pykraft migration status`: what blocks each stage, and which steps are advised."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Browser fixtures for the web UI tests. A test fails if a page has a JavaScript or console error."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any

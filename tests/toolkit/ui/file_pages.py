@@ -1,7 +1,5 @@
 """Serves the page of a log or a journal to the browser tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

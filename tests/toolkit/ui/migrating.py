@@ -1,7 +1,5 @@
 """Helpers for UI tests that start a cluster in dual-write mode and modify its znodes directly."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

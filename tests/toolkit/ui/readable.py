@@ -1,7 +1,5 @@
 """Checks that a page has WCAG AA contrast and does not overflow a narrow screen."""
 
-from __future__ import annotations
-
 from playwright.sync_api import Page
 
 _FAINT = """() => {

@@ -1,7 +1,5 @@
 """Tests how the UI's request page stores, evicts, lists and searches requests."""
 
-from __future__ import annotations
-
 import base64
 import re
 import tracemalloc

@@ -1,7 +1,5 @@
 """Tests of UI pages that are exported to a standalone HTML file, which a browser can open without pykraft."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The tests follow the clicks that docs/ui.md describes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

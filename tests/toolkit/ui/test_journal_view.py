@@ -1,7 +1,5 @@
 """Tests `pykraft journal view` in a browser, on a broker's recorded requests to a Kafka 3.9.1 controller."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of a running controller's web UI and its access control."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`pykraft log view` in a browser, with the log of a cluster of Kafka 4.4.0."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

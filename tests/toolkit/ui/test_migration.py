@@ -1,7 +1,5 @@
 """The view of a migration while it runs, with simulated brokers and a ZooKeeper in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

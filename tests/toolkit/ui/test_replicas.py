@@ -1,7 +1,5 @@
 """Tests the UI table in which a quorum leader shows the progress of the metadata log's replicas."""
 
-from __future__ import annotations
-
 from pykraft.protocol.messages.describe_quorum_response import PartitionData, ReplicaState
 from pykraft.toolkit.ui.elements import to_html
 from pykraft.toolkit.ui.replicas import replicas

@@ -1,7 +1,5 @@
 """The UI server's responses to invalid requests and long polls, and its suggested fault rules."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import Path

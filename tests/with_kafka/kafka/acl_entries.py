@@ -1,7 +1,5 @@
 """Builders for ACL entries and ACL filters, and Kafka's numeric codes for their fields."""
 
-from __future__ import annotations
-
 from pykraft.protocol.messages.create_acls_request import AclCreation
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter
 from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData

@@ -1,7 +1,5 @@
 """Requests to compare with Kafka: quotas, features, DescribeCluster, producer ids, and too many records."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from pykraft.core.controller.errors import RECORDS_PER_USER_OPERATION_MAX

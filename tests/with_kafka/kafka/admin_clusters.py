@@ -1,7 +1,5 @@
 """Two clusters of one release side by side, Apache Kafka's controller and pykraft, each with one real broker."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Sends the requests of a differential test to a controller, directly or through a broker that forwards them."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

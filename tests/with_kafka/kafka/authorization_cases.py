@@ -1,7 +1,5 @@
 """Requests from principals with different ACLs, to compare pykraft's responses with those of Kafka's controller."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -4,8 +4,6 @@ A stand-in is a broker without a process: these requests register it, send its h
 leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Runs a generated cluster description (a blueprint) on real Kafka, administers it, and probes it under faults."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -3,8 +3,6 @@
 The cases themselves are in the `*_cases` modules, one for each area of the controller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Compares Kafka's and pykraft's responses, ignoring random ids, times and the order of hash maps."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Requests that validate, alter and describe the configs of topics, brokers, client metrics and groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from pykraft.core.controller.configs.topic_definitions import topic_configs

@@ -4,8 +4,6 @@ If MOMENT is a state of the migration driver, the process dies on entering that 
 dies when part of ZooKeeper's metadata is in the log and the transaction is still open.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

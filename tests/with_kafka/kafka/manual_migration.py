@@ -1,7 +1,5 @@
 """Two real brokers that an operator takes to KRaft mode by hand, under Kafka's controller, with a plan for rollback."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Random ids are replaced by the names of what they belong to; epochs of brokers, ports and times are left out.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Real brokers with production-like settings: generated ids, a chroot, SASL, ACLs, two disks and policies."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Probes the behaviour of an `OperatorsCluster` with librdkafka, and states the expected result of each probe."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A cluster of real brokers in ZooKeeper mode, with a migration plan whose commands the test process executes."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence

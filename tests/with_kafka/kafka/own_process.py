@@ -1,7 +1,5 @@
 """Helpers for tests that run a real broker against a pykraft controller in the test's own process."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests about the protocol and the quorum: versions, invalid Envelopes, voters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pykraft.protocol.api import ApiKey

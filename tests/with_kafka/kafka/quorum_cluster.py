@@ -1,7 +1,5 @@
 """A quorum of pykraft's and Apache Kafka's controllers with one broker, for tests that kill the leader."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ The order of the requests is undefined, so Kafka's and pykraft's responses are c
 mixes different requests, each cluster's responses must be consistent with some serial order.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

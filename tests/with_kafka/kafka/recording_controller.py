@@ -4,8 +4,6 @@ Usage: recording_controller.py FILE TOPIC [pykraft's arguments]. Once a broker h
 LeaderAndIsr request for TOPIC, FILE gets a JSON line with the broker, the leaders and the epochs.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

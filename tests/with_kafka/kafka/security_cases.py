@@ -1,7 +1,5 @@
 """Requests for ACLs, SCRAM credentials and delegation tokens, to compare pykraft's responses with Kafka's."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 

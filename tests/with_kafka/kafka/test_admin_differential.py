@@ -15,8 +15,6 @@ because pykraft intentionally differs from Kafka:
 - Any request after a rejected CreateAcls with too many ACLs. Kafka treats those ACLs as existing, so it is sent last.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Tests that pykraft allows and denies the same requests as Kafka's StandardAuthorizer, with the same responses."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 All tests share one cluster of two 3.9.1 brokers, with a producer and a consumer running throughout.
 """
 
-from __future__ import annotations
-
 import operator
 import shutil
 import time

@@ -1,7 +1,5 @@
 """`pykraft conformance` reports only the known deviations for Apache Kafka's own controller."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A real Kafka broker passes a sample of each kind of broker conformance case. Running all would take minutes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ The dry run must report the expected blockers. Once they are fixed, the cluster 
 without a change in behaviour. `pykraft migration run` itself compares settings, ACLs, quotas and offsets.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

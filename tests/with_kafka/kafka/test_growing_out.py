@@ -3,8 +3,6 @@
 Then pykraft joins them, and takes the cluster back.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Each release is tested with its own brokers: either in dual write, with one brok
 mode with a dynamic quorum (kraft.version 1). A producer and a consumer run throughout and account for every message.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -4,8 +4,6 @@ These tests need PYKRAFT_PROFILE=nightly, as each state takes its own cluster. E
 simulated brokers in tests/faults/test_migration_matrix.py.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ The tests share two clusters of two 3.9.1 brokers, so each command sees the chan
 test_kafka_tools_releases.py covers other releases.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

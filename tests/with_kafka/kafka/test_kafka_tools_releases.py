@@ -1,7 +1,5 @@
 """Compares the output of Kafka's tools with pykraft and with Kafka's controller, for releases other than 3.9.1."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final

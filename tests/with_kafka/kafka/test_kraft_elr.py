@@ -4,8 +4,6 @@ A broker is killed, then both are stopped cleanly: Kafka's tool shows the eligib
 and no message is lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ The tests cover formatting, registration, unfencing, topics, messages, configs, 
 on, one log directory then fails, and for some releases it is restored. PYKRAFT_PROFILE=nightly runs every release.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -4,8 +4,6 @@ Messages must keep flowing, and each metadata record must have the version that 
 requires.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The whole migration on real ZooKeeper and real brokers of each release, as `pykraft lab migrate` runs it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

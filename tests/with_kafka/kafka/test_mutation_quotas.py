@@ -3,8 +3,6 @@
 Rates are so low that refusals do not depend on the speed of the machine.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ These brokers ignore a LeaderAndIsr request with a leader epoch that they alread
 also do not delete topics that are missing from a FULL request (KAFKA-15605).
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A production-like cluster behaves the same after `pykraft migration run` moves it to Kafka's controller."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests `pykraft migration run` and `rollback` on real nodes, while clients check for lost messages."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

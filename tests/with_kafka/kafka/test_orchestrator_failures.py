@@ -5,8 +5,6 @@ min.insync.replicas. Every build runs the same cases with simulated nodes in
 tests/toolkit/migration/orchestrator/test_simulated_nodes.py.
 """
 
-from __future__ import annotations
-
 import io
 import shutil
 import threading

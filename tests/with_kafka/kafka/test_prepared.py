@@ -1,7 +1,5 @@
 """The lab's JVMs load Kafka's classes from the prepared class data sharing archive."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

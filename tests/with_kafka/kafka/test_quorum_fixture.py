@@ -1,7 +1,5 @@
 """After a failover in `kraft_quorum`, a real broker, the fault rules and the wait methods all use the new leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.lab import jars

@@ -4,8 +4,6 @@ Meanwhile topics are created through a real broker, and a client produces with a
 releases and more kills.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The scenarios in `pykraft.rehearsal.scenarios` also succeed with real brokers and a real ZooKeeper."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.rehearsal.scenarios.cluster import scenario_cluster

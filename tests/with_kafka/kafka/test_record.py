@@ -1,7 +1,5 @@
 """`pykraft record` captures a real broker's traffic with Kafka's controller, and pykraft gives the same responses."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections import Counter

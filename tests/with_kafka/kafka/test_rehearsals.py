@@ -1,7 +1,5 @@
 """Tests that `pykraft migration rehearse` completes on the ZooKeeper dumps of large clusters."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The tests share one cluster: two real brokers, a real ZooKeeper, and clients that check for lost messages.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ One cluster of two brokers of each release serves all tests of this module, in t
 every message. No attempt may delete a topic: each test checks all topics that were ever created.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Tests that real brokers and Kafka's tools can use a pykraft controller whose listener has TLS, SASL or both."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from random import Random

@@ -5,8 +5,6 @@ new leader epoch. A failure reports each broker's Metadata response, what pykraf
 state. librdkafka's log is in the test's directory. CI does not run this module, and a release runs a sample.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A real broker continues with a snapshot when its position in the metadata log was removed by the retention."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

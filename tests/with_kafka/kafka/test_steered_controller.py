@@ -1,7 +1,5 @@
 """Tests of how a real broker reacts to each kind of fault that a rule can inject at the controller."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """docs/security.md correctly lists the APIs that Kafka's controller serves without authentication."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pykraft.lab.cluster import Lab, new_cluster_id

@@ -1,7 +1,5 @@
 """Runs Kafka's tools against two clusters, with Kafka's controller and with pykraft, and compares the output."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Requests that create, grow and delete topics, for a cluster whose only broker is BROKER_ID."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from pykraft.core.controller.errors import RECORDS_PER_USER_OPERATION_MAX

@@ -1,7 +1,5 @@
 """Delegation token and authorization requests that SCRAM users send through the broker, to compare with Kafka."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any

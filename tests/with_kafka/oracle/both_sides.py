@@ -1,7 +1,5 @@
 """Runs each operation in Kafka's controller managers and in pykraft, and compares their records and responses."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from random import Random

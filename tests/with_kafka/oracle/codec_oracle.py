@@ -1,7 +1,5 @@
 """Encodes and decodes messages with Kafka's generated classes, in one Java process for each list of commands."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Generates controller settings from a seed, in many spellings and with some mistakes."""
 
-from __future__ import annotations
-
 from pykraft.config.values import ConfigType
 from pykraft.core.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.core.controller.configs.controller_config import SETTINGS

@@ -1,7 +1,5 @@
 """Runs ConfigOracle.java, which reads configuration files with Kafka's own classes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Runs Kafka's ReplicationControlManager and related classes in a Java process, one operation at a time."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

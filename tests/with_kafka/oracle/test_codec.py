@@ -4,8 +4,6 @@ Hypothesis generates the values, and one JVM runs a release's classes. From pykr
 bytes and pykraft's JSON. From pykraft's JSON, it must produce pykraft's bytes. pykraft also reads Kafka's output.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import json

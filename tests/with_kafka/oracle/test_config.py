@@ -3,8 +3,6 @@
 One JVM per release reads all files: 300 configurations, or 2,000 with PYKRAFT_PROFILE=nightly.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from random import Random

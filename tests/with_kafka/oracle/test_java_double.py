@@ -1,7 +1,5 @@
 """Random doubles are printed as the installed Java prints them."""
 
-from __future__ import annotations
-
 import struct
 import subprocess
 import sys

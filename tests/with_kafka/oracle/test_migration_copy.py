@@ -4,8 +4,6 @@ Each JSON field of the znodes in COPIED is set to each of VALUES in turn. Each o
 broker registration znode, and of a config znode for a broker, user, client id or IP address.
 """
 
-from __future__ import annotations
-
 import json
 
 import pytest

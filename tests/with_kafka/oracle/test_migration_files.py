@@ -3,8 +3,6 @@
 One JVM reads the files of 120 clusters, or of 1,000 with PYKRAFT_PROFILE=nightly.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Random partitions and changes: our records against those of Kafka's own PartitionChangeBuilder."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

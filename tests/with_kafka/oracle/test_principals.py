@@ -1,7 +1,5 @@
 """Distinguished names and ssl.principal.mapping.rules give the same principals in pykraft as in Kafka."""
 
-from __future__ import annotations
-
 import subprocess
 from itertools import product
 from pathlib import Path

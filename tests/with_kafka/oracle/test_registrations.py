@@ -1,7 +1,5 @@
 """Valid and invalid registrations of all kinds, compared with Kafka's own ClusterControlManager."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 from typing import Any, Final

@@ -5,8 +5,6 @@ take, such as moving the clock and changing cluster-wide settings.
 Intentional differences are either not generated or not compared, as comments in the code explain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """`tools/test suite`: Kafka's own integration tests with pykraft as their controller or their cluster."""
 
-from __future__ import annotations
-
 import argparse
 import shlex
 import shutil

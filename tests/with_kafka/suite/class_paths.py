@@ -1,7 +1,5 @@
 """Builds the class paths for Kafka's published tests. Jars are fetched and sources compiled on first use."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs some of Kafka's test classes in a JVM and reads JUnit's report."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Reads and writes `classes/VERSION.txt`, which lists Kafka's test classes with their latest pass counts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path

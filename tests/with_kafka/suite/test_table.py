@@ -1,7 +1,5 @@
 """Tests of how `tools/test suite` reads JUnit reports and stores results. They need no JVM."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

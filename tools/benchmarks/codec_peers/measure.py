@@ -9,8 +9,6 @@ measurements, since background load can only slow them down. If the codec does n
 {"name", "absent": REASON}. If re-encoding changes the bytes, it is {"name", "wrong": DESCRIPTION}.
 """
 
-from __future__ import annotations
-
 import importlib
 import io
 import json

@@ -4,8 +4,6 @@ A time is the median of a few runs, or of many for a job of fixed size. Memory i
 in the first run. Each stage runs in a process of its own.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import importlib

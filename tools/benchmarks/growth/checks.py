@@ -1,7 +1,5 @@
 """Two checks at the size of a large cluster, which are no ratios of two sizes."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Sequence

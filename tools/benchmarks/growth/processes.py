@@ -3,8 +3,6 @@
 A forked process has pykraft's modules already, so the time of its imports does not hide the growth of a command.
 """
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

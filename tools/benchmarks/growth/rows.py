@@ -1,7 +1,5 @@
 """The table of features. A row says what to do, on which stage, with which shapes, and how its cost may grow."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Collection

@@ -3,8 +3,6 @@
 Every log has a topic `topic-0`, and ends with ISR changes of one of its partitions.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

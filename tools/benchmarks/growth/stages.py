@@ -1,7 +1,5 @@
 """Sets up what the rows work on: files, fixtures and running commands. A stage serves all its rows of one size."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import urllib.error

@@ -3,8 +3,6 @@
 The results equal Kafka's if the members and topics are in the same order. Kafka orders them by the hashes of their ids.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

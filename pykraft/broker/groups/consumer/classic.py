@@ -3,8 +3,6 @@
 Sources: ConsumerProtocol.java, ConsumerGroup.fromClassicGroup, ClassicGroup.fromConsumerGroup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ An event changes `state`, or raises ApiError. The caller then writes the `record
 calls `roll_back`. It calls `expire` at `deadline_s`. Classic members use the methods of a classic `Group`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence

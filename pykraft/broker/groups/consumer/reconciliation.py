@@ -5,8 +5,6 @@ member owns it. So no partition ever has two owners. The argument `owned` has th
 owned, or is None if its request omits them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Mapping
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Source: GroupCoordinatorRecordHelpers.java. A key begins with the record's type, and a value with its version.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The persistent state of a consumer group. Sources: ConsumerGroup.java, ConsumerGroupMember.java."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ complete a reassignment on a timer, and a real broker may report on a partition 
 recognized by a partition's old and new state, because a controller may write them with either type of record.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

@@ -13,8 +13,6 @@ gets one of three ratings:
   if a repetition ended early or no other step of the case has passed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

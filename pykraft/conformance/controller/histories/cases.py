@@ -1,7 +1,5 @@
 """The cases of C-GEN. The first one that runs plays all histories, and each reports the findings of its own rule."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 from weakref import WeakKeyDictionary

@@ -4,8 +4,6 @@ An election during the clean-up or between two histories is no failure. The suit
 active controller, and repeats the clean-up with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 

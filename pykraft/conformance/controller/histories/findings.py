@@ -1,7 +1,5 @@
 """What the histories have found, and how a failed step is shown."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 A rule yields checks only where it applies, so a rule without any checks in a run was not reached.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 

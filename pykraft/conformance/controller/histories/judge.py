@@ -1,7 +1,5 @@
 """Applies all rules to one step of a history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

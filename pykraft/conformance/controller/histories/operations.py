@@ -1,7 +1,5 @@
 """The kinds of steps. Each has its own case ids, so that a known failure of one kind hides no bug of another."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple

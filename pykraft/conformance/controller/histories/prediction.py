@@ -3,8 +3,6 @@
 If Kafka's result depends on something that the suite cannot see, each possible result is accepted.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache

@@ -7,8 +7,6 @@ while the controller waits for its migration, and for a slow heartbeat. A reques
 timeout never fails its case.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence

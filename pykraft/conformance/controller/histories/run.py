@@ -9,8 +9,6 @@ has its own failover. The last repetition pauses for the quiet period before a s
 quick timer acts first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial

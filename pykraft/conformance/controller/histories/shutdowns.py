@@ -1,7 +1,5 @@
 """Follows the state of controlled shutdowns, which a controller keeps in memory and not in its log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The rare situations that a run sets out to reach. The report names those that it has missed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The part of the cluster's metadata that belongs to one history. Other clients may change the rest at any time."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """One step of a history: a request, its response, and the metadata before and after it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Creates and deletes ACLs at the migrating controller."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Checks that ZooKeeper-mode brokers learn of each change from UpdateMetadata, LeaderAndIsr and StopReplica."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterable
 from functools import partial
 from itertools import product

@@ -1,7 +1,5 @@
 """What a ZooKeeper-mode broker has been told by the controller, and what the metadata log says it should know."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Checks that the metadata log has everything that ZooKeeper held before the migration."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial

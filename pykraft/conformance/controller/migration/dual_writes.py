@@ -1,7 +1,5 @@
 """Checks that each change reaches ZooKeeper, where ZooKeeper-mode brokers read it and a rollback finds it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Turns differences between the metadata log, ZooKeeper and a broker's view into the failure of a case."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.conformance.case import expect_equal

@@ -1,7 +1,5 @@
 """Checks that only the latest controller writes to ZooKeeper, and that a new controller continues the migration."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Compares the metadata log with all of ZooKeeper, or with all that the ZooKeeper-mode brokers have been told."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final

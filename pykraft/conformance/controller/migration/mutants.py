@@ -3,8 +3,6 @@
 They cannot be imitated by altering the controller's network traffic.
 """
 
-from __future__ import annotations
-
 from pykraft.conformance.case import Mutant
 
 

@@ -1,7 +1,5 @@
 """Refuses to test a controller or ZooKeeper that is in use, because the migration cases change it irreversibly."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.conformance.case import SkippedError

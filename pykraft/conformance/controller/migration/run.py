@@ -1,7 +1,5 @@
 """The ZooKeeper-mode cluster that the controller under test migrates: its znodes and its five brokers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress

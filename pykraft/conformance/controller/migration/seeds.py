@@ -1,7 +1,5 @@
 """The znodes of the ZooKeeper-mode cluster before its migration. Their values vary, to expose mixed-up fields."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Runs the cases of C-MIG as the steps of one migration."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 

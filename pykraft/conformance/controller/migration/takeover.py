@@ -1,7 +1,5 @@
 """Checks that the controller waits for the ZooKeeper-mode brokers, claims ZooKeeper, and sends them its metadata."""
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from itertools import product

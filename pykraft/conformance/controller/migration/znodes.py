@@ -1,7 +1,5 @@
 """The znodes of a migration as plain JSON, so that the cases do not rest on pykraft's own codecs for them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import Any

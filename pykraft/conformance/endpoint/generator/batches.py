@@ -1,7 +1,5 @@
 """Well-formed record batches for Produce requests, built without the broker's code."""
 
-from __future__ import annotations
-
 import gzip
 import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 ConsumerGroupDescribe follows each request that may change a group. No timeout expires during a sequence.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count

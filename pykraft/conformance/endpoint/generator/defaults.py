@@ -1,7 +1,5 @@
 """What real clients send with their default settings, as recorded from them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from enum import IntEnum, auto
 from typing import Final, NamedTuple

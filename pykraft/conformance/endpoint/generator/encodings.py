@@ -1,7 +1,5 @@
 """How real clients encode and compress their record batches, as recorded from them."""
 
-from __future__ import annotations
-
 import gzip
 from functools import partial
 from typing import Final

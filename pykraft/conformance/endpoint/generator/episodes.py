@@ -1,7 +1,5 @@
 """Generates requests about topics, records and classic groups while it sends them, and records the responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """Makes a request of an API and version: each field gets a value that fits its name, or at times a wrong one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from random import Random
 from typing import ClassVar, Final, cast

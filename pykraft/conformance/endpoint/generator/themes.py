@@ -1,7 +1,5 @@
 """The kinds of request sequences that a run generates, such as for topics, records or groups."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import ClassVar, Final, NamedTuple
 

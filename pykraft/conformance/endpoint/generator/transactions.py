@@ -3,8 +3,6 @@
 DescribeTransactions follows each request that may change a transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import ClassVar, Final
 

@@ -4,8 +4,6 @@ Each activity is a separate sequence, so that a fault in one does not hide the o
 classes is the name of the client library to imitate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar, Final
 

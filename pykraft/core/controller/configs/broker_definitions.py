@@ -4,8 +4,6 @@ Sources: core/src/main/scala/kafka/server/KafkaConfig.scala, DynamicBrokerConfig
 clients/.../common/config/SslConfigs.java.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -3,8 +3,6 @@
 Source: server/src/main/java/org/apache/kafka/server/metrics/ClientMetricsConfigs.java; those of 3.7.2 to 4.4.0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ Types and defaults are those of Kafka's definitions (`pykraft.core.controller.co
 field says otherwise.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 Source: metadata/.../controller/ConfigurationControlManager.java (Kafka 4.3).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

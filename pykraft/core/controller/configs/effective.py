@@ -5,8 +5,6 @@ returns and what the controller itself uses), core/.../KafkaConfig.scala extract
 checked against and what DescribeConfigs returns).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple

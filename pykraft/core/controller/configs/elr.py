@@ -3,8 +3,6 @@
 Source: metadata/.../controller/ConfigurationControlManager.java (Kafka 4.1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from pykraft.core.controller.configs.controller_config import ControllerConfig

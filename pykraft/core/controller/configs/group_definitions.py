@@ -3,8 +3,6 @@
 Source: group-coordinator/.../coordinator/group/GroupConfig.java, ConfigHelper.scala (Kafka 4.0 to 4.4).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

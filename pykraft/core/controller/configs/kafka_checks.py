@@ -3,8 +3,6 @@
 Source: the validators of KafkaConfig's definitions, and KafkaConfig.validateValues.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

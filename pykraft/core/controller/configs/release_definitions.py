@@ -1,7 +1,5 @@
 """The broker configs and topic configs of each Kafka release, from a table that is generated from Kafka's jars."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum
 from functools import cache

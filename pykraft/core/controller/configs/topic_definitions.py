@@ -1,7 +1,5 @@
 """Validates the configs of a topic, each by its definition and against each other. Source: LogConfig.java."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

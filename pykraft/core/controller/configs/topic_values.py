@@ -3,8 +3,6 @@
 Kafka's controller parses booleans differently: see `pykraft.common.java.text.is_true`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cache

@@ -3,8 +3,6 @@
 Source: metadata/.../controller/ConfigurationControlManager.java, replay, and DefaultSupportedConfigChecker.java.
 """
 
-from __future__ import annotations
-
 import logging
 
 from pykraft.core.controller.configs.client_metrics import CLIENT_METRICS_CONFIGS

@@ -3,8 +3,6 @@
 Sources: ConfigDef.java, ThrottledReplicaListValidator.java, CompressionType.java, RemoteLogManagerConfig.java.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import cache, partial

@@ -6,8 +6,6 @@ rejects is dropped. Only the changes that precede DUAL_WRITE, or that overflow t
 Source: MetadataChangeEvent in KRaftMigrationDriver.java (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.core.image.delta import MetadataDelta

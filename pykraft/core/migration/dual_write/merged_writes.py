@@ -1,7 +1,5 @@
 """Plans the jobs that bring ZooKeeper up to the image: a full reconciliation, or one write of the merged changes."""
 
-from __future__ import annotations
-
 from pykraft.core.controller.migration_differences import DifferencePolicy
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.migration.effects import Reconcile, WriteZk

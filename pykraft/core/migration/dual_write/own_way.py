@@ -9,8 +9,6 @@
   driver's backoff. The first one without a rejection moves `/migration` again.
 """
 
-from __future__ import annotations
-
 from pykraft.core.image.delta import MetadataDelta
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.migration import effects, events

@@ -1,7 +1,5 @@
 """The interface between the migration driver and the two ways of dual writing."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """The processes of the application in a chaos run."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -3,13 +3,11 @@
 The modules for chaos runs and the web UI are imported lazily, which saves `pykraft cluster` about 30 ms and 2 MB.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -23,10 +21,9 @@ from pykraft.testing.clusters.chaos.options import ChaosOptions
 from pykraft.testing.clusters.cluster_brokers import ClusterBrokers
 from pykraft.testing.controllers.quorum_handle import Quorum
 from pykraft.testing.errors import ControllerError
-
-if TYPE_CHECKING:
-    from pykraft.testing.clusters.chaos.run import ChaosDriver
-    from pykraft.toolkit.ui.clients_view import ClientsView
+lazy from pykraft.testing.clusters.chaos.cluster_view import clients_view
+lazy from pykraft.testing.clusters.chaos.run import ChaosDriver, chosen_schedule
+lazy from pykraft.toolkit.ui.clients_view import ClientsView
 
 SEEDS_DRAWN: Final = 1_000_000
 
@@ -78,8 +75,6 @@ class ClusterFaults:
 
     def chaos_driver(self, options: ChaosOptions, application: Application | None = None) -> ChaosDriver:
         """Choose the schedule of a chaos run, and return the run's driver without starting it. Raises FaultError."""
-        from pykraft.testing.clusters.chaos.run import ChaosDriver, chosen_schedule
-
         seed, source = options.seed, options.schedule
         if source is None and seed is None:
             seed = random.randrange(SEEDS_DRAWN)
@@ -101,8 +96,6 @@ class ClusterFaults:
 
     def clients_view(self) -> ClientsView | None:
         """Return the data for the web UI's clients page, or None while the brokers' thread does not run."""
-        from pykraft.testing.clusters.chaos.cluster_view import clients_view
-
         with suppress(trio.RunFinishedError, trio.Cancelled, SimulatedBrokerError):
             return self._brokers.call(clients_view, self._brokers, self.injected, self._latest_run, self.started_s)
         return None

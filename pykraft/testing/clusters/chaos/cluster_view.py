@@ -1,7 +1,5 @@
 """Collects a cluster's faults, groups and partitions for the clients page of the web UI."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from contextlib import suppress

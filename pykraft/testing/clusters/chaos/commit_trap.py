@@ -1,7 +1,5 @@
 """Kills a transaction coordinator after it decides to commit, but before it writes the transaction markers."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

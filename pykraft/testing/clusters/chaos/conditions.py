@@ -1,7 +1,5 @@
 """Tracks simultaneous faults on running brokers, so that ending one fault leaves the others active."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from functools import reduce

@@ -1,7 +1,5 @@
 """Carries out the faults of `pykraft.chaos.faults` on a cluster's brokers and controllers."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Begins and ends the faults of `pykraft.chaos.faults` on a cluster, and remembers them."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections import deque

@@ -1,7 +1,5 @@
 """The template for the input records of a chaos run, and the rate at which they are written."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Writes the input of a chaos run."""
 
-from __future__ import annotations
-
 import secrets
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """The options of a chaos run, as `Cluster.chaos` and `pykraft chaos` give them."""
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import Callable, Collection, Iterable, Sequence

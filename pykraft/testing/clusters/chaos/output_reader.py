@@ -1,7 +1,5 @@
 """Reads the output of a chaos run's application."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import tempfile

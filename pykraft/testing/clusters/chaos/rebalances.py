@@ -1,7 +1,5 @@
 """Forces a consumer group to rebalance, using only requests that a client or an admin could send."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from typing import Any, Final

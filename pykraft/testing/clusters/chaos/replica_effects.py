@@ -1,7 +1,5 @@
 """Helpers for faults that target listed replicas or partitions, as used to reproduce a recorded incident."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Final

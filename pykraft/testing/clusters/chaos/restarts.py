@@ -4,8 +4,6 @@ A request does not identify the instance that sent it. So a connection is attrib
 that instance exits, and consumer group membership shows whether all instances are running.
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable

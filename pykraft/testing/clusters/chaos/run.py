@@ -1,7 +1,5 @@
 """Drives a chaos run: waits for the application, injects a schedule of faults, and records what the clients do."""
 
-from __future__ import annotations
-
 import math
 import os
 import random

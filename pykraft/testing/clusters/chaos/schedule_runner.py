@@ -1,7 +1,5 @@
 """Injects a schedule's faults into a cluster in real time, and restores the cluster's health afterwards."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Signals an instance of a chaos run's application at a chosen point in its work, such as during a commit."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable

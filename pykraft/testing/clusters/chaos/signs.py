@@ -1,7 +1,5 @@
 """Detects whether a fault injected into a broker had any impact. The checks run in the brokers' thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the brokers and partitions that a fault's options select in a cluster at this moment."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pykraft.broker.broker import clients_of

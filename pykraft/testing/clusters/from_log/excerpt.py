@@ -1,7 +1,5 @@
 """Fills the gaps in the image of a partial log dump, so that missing records do not look like outages; no IO."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from copy import copy
 from typing import Final, NamedTuple

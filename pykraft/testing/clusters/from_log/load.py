@@ -1,7 +1,5 @@
 """Writes a recorded cluster's metadata in bulk into the log of a cluster that has just started."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final

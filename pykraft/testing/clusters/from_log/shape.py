@@ -1,7 +1,5 @@
 """Selects the recorded metadata that `cluster(from_log=...)` copies, and describes what it leaves out."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,13 +1,11 @@
 """Reads the state that a cluster is to start with: from a log, a running quorum, or a raw ZooKeeper dump."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import zlib
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from pykraft.common.address import AddressError, HostPort
 from pykraft.common.blocking import run_blocking
@@ -19,9 +17,10 @@ from pykraft.toolkit.log.files.reader import Point, Progress, StoredLog
 from pykraft.toolkit.log.files.text.source import coverage_of
 from pykraft.toolkit.log.recorded import RecordedLog
 from pykraft.toolkit.log.timeline.until import end_of_topic_creation, image_at, warn_of_open_transaction
-
-if TYPE_CHECKING:
-    from pykraft.security.client import ClientSecurity
+lazy from pykraft.client.live_log import LiveLog
+lazy from pykraft.client.log_copy import LogCopy
+lazy from pykraft.security.client import ClientSecurity
+lazy from pykraft.testing.clusters.from_log.zookeeper_dump import image_of_dump
 
 type LogSource = str | os.PathLike[str] | RecordedLog
 """A path that `pykraft.open_log` accepts, an already opened log, or the `HOST:PORT,…` of running controllers."""
@@ -53,8 +52,6 @@ def recorded_state(
             raise ConfigError(f"until {until}: {source} is one state and has no history; leave the point out")
         if isinstance(source, MetadataImage):
             return RecordedState(source)
-        from pykraft.testing.clusters.from_log.zookeeper_dump import image_of_dump
-
         return RecordedState(run_blocking(image_of_dump, Path(source)))
     with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
         log = opened(source, Path(directory), skip_unknown=skip_unknown, security=security)
@@ -87,9 +84,6 @@ def opened(
         raise ConfigError(f"{source!r} is not a log: give its path, or the HOST:PORT of a running controller")
     if not (isinstance(source, str) and (addresses := controller_addresses(source))):
         return StoredLog.at(Path(source), skip_unknown=skip_unknown)
-    from pykraft.client.live_log import LiveLog
-    from pykraft.client.log_copy import LogCopy
-
     live = LiveLog(addresses, security, LogCopy(directory, has_history=True))
     run_blocking(live.catch_up)
     return StoredLog.at(live.copy.directory, skip_unknown=skip_unknown)

@@ -1,7 +1,5 @@
 """Turns a raw ZooKeeper dump into a metadata image, by the same copy that a migration makes."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from random import Random

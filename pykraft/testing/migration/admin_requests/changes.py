@@ -5,8 +5,6 @@ into writes. This module adds what Kafka does differently in ZooKeeper mode, whe
 partitions. Sources: ZkAdminManager, AdminZkClient and KafkaController (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, Final

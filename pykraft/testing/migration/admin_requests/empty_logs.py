@@ -3,8 +3,6 @@
 `migration run` sends the first two to find out which partitions a broker leads, and whether it has lost records.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

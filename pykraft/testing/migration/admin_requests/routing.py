@@ -1,7 +1,5 @@
 """Decides who carries out an admin request of a simulated broker. Sources: KafkaApis, MetadataSupport (Kafka 3.9)."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Final

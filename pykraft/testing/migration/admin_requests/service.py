@@ -1,7 +1,5 @@
 """Adds the admin APIs to the listeners of a migration's simulated brokers, and refuses the other APIs."""
 
-from __future__ import annotations
-
 import logging
 import random
 from collections import ChainMap

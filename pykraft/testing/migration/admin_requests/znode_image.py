@@ -1,7 +1,5 @@
 """A metadata image of Kafka's znodes, which converts only those that have changed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Compares several nodes' copies of one log: which is the most advanced, which are behind, and where they diverge."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

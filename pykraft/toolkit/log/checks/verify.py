@@ -3,8 +3,6 @@
 Unlike the normal readers, it continues after a damaged batch, so that one run reports everything.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Finds addresses that a KRaft controller accepts although they cannot work: shared ones, and local ones of voters."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Remembers since when each broker has been in its state, how it got there, and what has happened to it before."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from itertools import product
 from typing import Final, NamedTuple

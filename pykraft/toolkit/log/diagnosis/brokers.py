@@ -1,7 +1,5 @@
 """Reports the current problems and past faults of brokers."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Asks several controllers at once for their cluster id and their quorum, to find out whether they belong together."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Final

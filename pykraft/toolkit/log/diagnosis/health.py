@@ -1,7 +1,5 @@
 """Tracks the health of brokers, topics, partitions and the quorum during a replay, for the CLI and the web UI alike."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from copy import copy
 from itertools import chain

@@ -5,8 +5,6 @@ whenever any broker is unfenced, and at each run of the leader balancer (`handle
 `maybeBalancePartitionLeaders` in ReplicationControlManager). So no repair of any kind is safe until the rule is kept.
 """
 
-from __future__ import annotations
-
 from pykraft.core.image.model import NO_LEADER
 from pykraft.toolkit.log.diagnosis.health import Moment
 from pykraft.toolkit.log.diagnosis.partition_health import PartitionHealth

@@ -1,7 +1,5 @@
 """Derives from the metadata log the min.insync.replicas that a partition's leader enforces."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pykraft.core.controller.configs.topic_values import topic_integer

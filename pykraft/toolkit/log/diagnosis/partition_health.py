@@ -1,7 +1,5 @@
 """Tracks when each unhealthy partition became unhealthy, and which leader elections may have lost messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import Final, NamedTuple

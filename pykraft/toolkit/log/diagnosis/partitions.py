@@ -1,7 +1,5 @@
 """Reports the problems of partitions, grouping partitions with the same cause into one problem."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from itertools import count
 from typing import Final, Literal, NamedTuple

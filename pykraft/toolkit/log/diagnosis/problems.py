@@ -1,7 +1,5 @@
 """The data types of a diagnosis: kinds of problem, explanations, subjects and findings."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from heapq import nsmallest

@@ -10,8 +10,6 @@ follows, the finding says that this lasts to the end of the excerpt. Otherwise i
 ended it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Reports the problems and risks of the controllers, from the log, a node's state files and DescribeQuorum."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

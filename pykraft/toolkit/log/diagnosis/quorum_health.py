@@ -1,7 +1,5 @@
 """Remembers the voters of the quorum, and its elections."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from pykraft.core.raft.voter_set import VoterSet

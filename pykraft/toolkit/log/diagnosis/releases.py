@@ -4,8 +4,6 @@ Kafka raises metadata.version only if every registered broker and controller sup
 registered. Source: FeatureControlManager.reasonNotSupported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from pykraft.common.wording import inflected, listed

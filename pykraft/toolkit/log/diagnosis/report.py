@@ -1,7 +1,5 @@
 """Assembles a complete diagnosis for the CLI, the Python API and the web UI."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from typing import Final, NamedTuple

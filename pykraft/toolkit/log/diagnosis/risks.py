@@ -1,7 +1,5 @@
 """Risks and leftovers: states that harm no client now, but will at the next failure or upgrade."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum, auto

@@ -3,8 +3,6 @@
 The interval is measured anew in each epoch, since each controller has its own metadata.max.idle.interval.ms.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from operator import sub

@@ -1,7 +1,5 @@
 """Reports running controllers that do not form one quorum: several leaders, or several cluster ids."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Tracks the changes of topics that can destroy messages or redundancy, and that leave the cluster healthy."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple

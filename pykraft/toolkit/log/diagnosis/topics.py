@@ -1,7 +1,5 @@
 """Reports the earlier changes of topics that destroyed messages or redundancy, and ties outages to them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Feeds a replay to a HealthTracker, beginning with the records before a trimmed log's oldest snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pykraft.core.image.metadata_image import MetadataImage

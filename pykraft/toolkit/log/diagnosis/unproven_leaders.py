@@ -6,8 +6,6 @@ the replica to its new one. An ordinary restart changes no assignment. The same 
 several directories is proven, but no remaining record shows which replicas it held.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 

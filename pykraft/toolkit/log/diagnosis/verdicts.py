@@ -3,8 +3,6 @@
 An export diagnoses the cluster after each of hundreds of changes, and most of them touch one partition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping
 
 

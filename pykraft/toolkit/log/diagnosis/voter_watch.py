@@ -1,7 +1,5 @@
 """Polls the leader with DescribeQuorum until each voter has either caught up or been silent for too long."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

@@ -13,8 +13,6 @@ A fast path must produce the same text as the general path. On anything unusual 
 tried, so only the general path reports errors in records.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Annotates a record batch field by field, by parsing it with the `construct` layouts of `pykraft.core.log.layout`."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ Kafka's names; a field that a version lacks holds its default, a uuid is its tex
 metadata is the format version.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress

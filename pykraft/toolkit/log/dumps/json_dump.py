@@ -1,7 +1,5 @@
 """A recorded file as JSON lines, one record each: offset, epoch, time in ms since 1970, type, version, data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from pykraft.core.log.batch import BatchHeader, ControlRecordType

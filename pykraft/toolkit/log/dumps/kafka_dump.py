@@ -6,8 +6,6 @@ control records. If Kafka's tool would fail with an exception, the output ends a
 If a secret is hidden, its batch has the CRC 0, since the real CRC would confirm a guess of the secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ Nesting is preserved: a pattern's pseudonym lies within that of the next wider p
 within that of the narrowest matching pattern. All patterns must therefore be known before any name is anonymised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Final

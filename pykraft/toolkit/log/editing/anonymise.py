@@ -8,8 +8,6 @@ A broker parses IP quotas, max.connections.per.ip.overrides and the `match` of c
 if that fails. So these keep their syntax, with pseudonyms for each address and pattern.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each name gets the same pseudonym everywhere. Ids, numeric config values and Kaf
 are needed for diagnosis. Byte fields are zeroed, and every other text is replaced.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -10,8 +10,6 @@ that snapshot instead. If that would leave the effect of a dropped record, the c
 The copy of an excerpt is a text with the same gaps, so that nobody takes it for a whole log.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Decides which config values survive anonymisation: numbers, Kafka's defaults, and Kafka's enum values."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

@@ -4,8 +4,6 @@ Only directories and regular files with mode 600 are created, and only below tha
 mode of an archive is used. The directory is removed when the process ends.
 """
 
-from __future__ import annotations
-
 import atexit
 import io
 import lzma

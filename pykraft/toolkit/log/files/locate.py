@@ -3,8 +3,6 @@
 `need_of` selects what is unpacked from an archive and packed into a survey, so `log_files` judges every form alike.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ consecutive single-record batches as one batch with a `Joined` header. A caller 
 the group again, batch by batch, from `LoggedBatch.begin`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Decides what to do with the files in a log's directory that have records, but not the names that Kafka gave them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 

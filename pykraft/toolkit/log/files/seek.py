@@ -1,7 +1,5 @@
 """Finds an offset in a segment without an index, by binary search over its bytes."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Tells the segment of an ordinary topic from a damaged segment of the metadata log."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from typing import Final

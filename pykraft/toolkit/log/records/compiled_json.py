@@ -3,8 +3,6 @@
 The result equals that of `jsonconv.to_json` followed by `json_text`, at about ten times the speed.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Maps each control record type of a metadata log or snapshot to its message class."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.core.log.batch import ControlRecordType

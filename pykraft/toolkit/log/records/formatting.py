@@ -1,7 +1,5 @@
 """Formats the values of a metadata log for people: times, states, configs, quotas and ACLs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """A metadata image as JSON: everything in it under Kafka's names, in an order that does not depend on history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

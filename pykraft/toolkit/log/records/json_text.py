@@ -1,7 +1,5 @@
 """Serializes JSON as Jackson does in Kafka's tools: no spaces, upper-case escapes, and Java's format for floats."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Inspects encoded records without decoding them, to find their types and the records that create one topic."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -9,8 +9,6 @@ prefixes, then finds where a run ends. One `struct.Struct` unpacks the whole run
 The caller prints all other records one by one.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import struct

@@ -4,8 +4,6 @@ Sources: core/.../tools/DumpLogSegments.scala (the parser of cluster metadata) a
 server-common/.../serialization/AbstractApiMessageSerde.java (the errors).
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from typing import Final, NamedTuple

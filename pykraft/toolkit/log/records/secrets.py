@@ -1,7 +1,5 @@
 """Masks the secrets in metadata records and in an image's JSON, so that the output can be shared."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from typing import Any, Final

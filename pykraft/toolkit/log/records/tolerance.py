@@ -1,7 +1,5 @@
 """Decodes irregular batches that Kafka would never write but can read, so that the log commands accept them too."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

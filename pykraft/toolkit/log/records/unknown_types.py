@@ -1,7 +1,5 @@
 """Skips and counts records whose type Apache Kafka does not define, such as those of a vendor's distribution."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Determines the additional warnings that `log recover` prints with its report; no IO."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -13,8 +13,6 @@ Checks 2 and 3 allow a gap whose explanation depends on an assumed retention set
 leader's segment for that gap is backed up.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Mapping, Sequence

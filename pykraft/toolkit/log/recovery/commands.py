@@ -9,8 +9,6 @@ and would modify a hard-linked backup.
 kafka-dump-log.sh needs the offset at the start of the name and the suffix at its end.
 """
 
-from __future__ import annotations
-
 import shlex
 import zlib
 from collections.abc import Collection, Iterator, Sequence

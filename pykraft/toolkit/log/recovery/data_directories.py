@@ -1,7 +1,5 @@
 """Surveys the data directories of stopped nodes, and changes nothing. Source: LogManager.loadLogs, LogLoader.load."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

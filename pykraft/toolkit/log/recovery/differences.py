@@ -17,8 +17,6 @@ is then kept if the other copy's segment begins with an expired message, and the
 shows that Kafka has advanced the log start offset. The other copy's segment is backed up.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto

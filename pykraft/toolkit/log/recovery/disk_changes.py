@@ -1,7 +1,5 @@
 """Records in the plan and the report whether each partition directory is kept, backed up or renamed; no IO."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from pykraft.toolkit.log.recovery.differences import Lack, joined

@@ -1,7 +1,5 @@
 """The errors of a survey or a recovery."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pykraft.errors import PykraftError

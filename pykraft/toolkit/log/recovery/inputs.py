@@ -1,7 +1,5 @@
 """Finds the metadata logs and the disks in the arguments of a recovery: surveys, directories and archives."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 

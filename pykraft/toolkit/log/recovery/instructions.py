@@ -1,7 +1,5 @@
 """Builds the text that `log recover` prints: possible losses, repairs, and the steps to restart the cluster."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple

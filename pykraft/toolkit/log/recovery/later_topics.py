@@ -5,8 +5,6 @@ since it must have been deleted. Neither is a topic that has only stray replicas
 of deleted topics as stray.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -29,8 +29,6 @@ The following damage makes a gap count, unless a checkpoint shows its deletion o
   tiered storage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

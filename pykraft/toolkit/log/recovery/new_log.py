@@ -5,8 +5,6 @@ control batch before them makes the new node the only voter. For a static quorum
 node, so that directories that are recovered from one input can form a quorum together.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import Iterator, Mapping, Sequence

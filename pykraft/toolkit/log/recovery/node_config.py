@@ -1,7 +1,5 @@
 """Checks that the file given to `log survey --config` belongs to the node, and reads its retention settings."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Container, Mapping
 from pathlib import Path

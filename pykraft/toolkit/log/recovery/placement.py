@@ -7,8 +7,6 @@ If a kept replica has messages that the leader lacks, those segments are backed 
 setting explains, the leader's segments for that gap are backed up, because the replica may become leader later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The plan of a recovery, which `check` verifies and `commands` turns into shell commands."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pykraft.protocol.uuids import Uuid

@@ -8,8 +8,6 @@ Partition epochs and broker epochs need no large increase: the former are not st
 offsets.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from typing import Final

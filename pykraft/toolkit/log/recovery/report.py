@@ -1,7 +1,5 @@
 """What a recovery has found on the brokers' disks, as `log recover --json` prints it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -9,8 +9,6 @@ and fetched again. If the properties file cannot be verified (`ConfigFile.UNCONF
 for both the file's settings and Kafka's default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 from typing import Final, NamedTuple
 

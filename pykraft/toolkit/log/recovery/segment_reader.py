@@ -4,8 +4,6 @@ Where Kafka will validate a segment, every batch is read with its checksum. Else
 epochs in a segment never decrease, so a binary search in the offset index finds the end of each.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import zlib

@@ -3,8 +3,6 @@
 A message is identified by its offset and leader epoch: an epoch has one leader, which writes each offset once.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 from enum import StrEnum

@@ -4,8 +4,6 @@ It is a zip archive, whose checksums and final directory reveal a damaged or inc
 JSON of `Survey`. The others are the node's metadata log, so every log command can read the file.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import zipfile

@@ -1,7 +1,5 @@
 """Finds the record of a log at which a condition on the cluster stops being true, by binary search."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Describes in words the metadata changes of one replay step, the most important first."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import compress

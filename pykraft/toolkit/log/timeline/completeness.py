@@ -1,7 +1,5 @@
 """Tells the user from which point a result is complete, if a log has records before the snapshot that it starts at."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 

@@ -5,8 +5,6 @@ deletes old segments. A truncation, or the deletion of unread records, is report
 continues.
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The changes of a log in order, for all subjects or for one topic, partition, broker or config."""
 
-from __future__ import annotations
-
 import heapq
 import logging
 from collections.abc import Collection, Iterable, Iterator

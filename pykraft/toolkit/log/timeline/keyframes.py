@@ -5,8 +5,6 @@ and a copy of the image, a keyframe, is kept every KEYFRAME_RECORDS records. Any
 the keyframe before it. Keyframes share unchanged topics. If they grow too large, every second one is discarded.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Looks up what a recorded log implies: its files, cluster id, last leader, registrations, and offset at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

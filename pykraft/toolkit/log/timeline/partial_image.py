@@ -1,7 +1,5 @@
 """A metadata image with placeholders for the values that a trimmed log no longer shows."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pykraft.core.image.metadata_image import MetadataImage

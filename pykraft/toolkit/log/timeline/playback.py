@@ -5,8 +5,6 @@ that lost and regained its leader within the batch, so each record is a step. Th
 transaction, form a single step.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Parses user-supplied log positions: an offset, a time, a time of day, or a duration before the log's end."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, time, timedelta

@@ -1,7 +1,5 @@
 """Statistics of a metadata log: record and byte counts by type, topic, broker and hour."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@
 batch, a topic creation or a transaction. Also, a time without milliseconds means the start of that second.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from contextlib import suppress

@@ -4,8 +4,6 @@ The baseline is compressed JSON, split over the children of ROOT. ROOT names the
 is written after them, so an interrupted write leaves the previous baseline whole.
 """
 
-from __future__ import annotations
-
 import secrets
 import zlib
 from typing import Final

@@ -1,7 +1,5 @@
 """Compares an observation of a cluster with its baseline, and with the stored metadata. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from fnmatch import fnmatchcase
 from functools import lru_cache

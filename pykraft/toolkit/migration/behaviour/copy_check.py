@@ -6,8 +6,6 @@ of their changes leaves a trace in ZooKeeper: a change notification, or a mark i
 notification after 15 minutes (ZkNodeChangeNotificationListener.scala).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """A listener that a broker has registered, and the login with which to connect to it."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple
 

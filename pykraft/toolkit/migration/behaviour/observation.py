@@ -3,8 +3,6 @@
 Observations are stored in ZooKeeper for days, so field names, aspects, subjects and keys never change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum, StrEnum
 from typing import Final

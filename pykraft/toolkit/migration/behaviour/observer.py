@@ -5,8 +5,6 @@ QuorumController.java. Metadata for all topics never creates a topic. FindCoordi
 `validateOnly`, so neither is sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Final, NamedTuple

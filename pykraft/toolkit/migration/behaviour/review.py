@@ -1,7 +1,5 @@
 """Turns a comparison of the cluster's behaviour into findings for the operator. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Admin requests change these values at any time, so brokers are compared with the store and not with a baseline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple

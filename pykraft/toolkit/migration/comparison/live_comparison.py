@@ -1,7 +1,5 @@
 """Excludes unreadable and constantly changing znodes from a comparison of ZooKeeper with the metadata log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import cast
 

@@ -4,8 +4,6 @@ ZooKeeper and the log cannot be read at the same instant, so differing znodes ar
 even once, it has all changes from before the comparison began. So a znode is reported only if it differs every time.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress

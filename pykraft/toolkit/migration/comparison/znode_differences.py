@@ -4,8 +4,6 @@ A newly elected controller repairs most differences in its sync. Kafka's control
 on others it fails for good or loses a topic. The operator has to repair those znodes by hand before a failover.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from random import Random
 from typing import Final

@@ -3,8 +3,6 @@
 An entity is named by the path of its znode, as Kafka's tools spell it. A topic's znode stands for its partitions too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pykraft.core.image.delta import MetadataDelta

@@ -5,8 +5,6 @@ directory whose id first appears in a KRaft registration was formatted by the to
 from metadata.version 3.7-IV2 on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pykraft.core.image.metadata_image import MetadataImage

@@ -17,8 +17,6 @@ hash map.
 Source: KRaftMigrationDriver.java, ZkData.scala (3.9).
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

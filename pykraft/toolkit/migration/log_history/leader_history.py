@@ -1,7 +1,5 @@
 """Tracks the log offsets of the copy from ZooKeeper, the latest controller election and partition changes. Pure."""
 
-from __future__ import annotations
-
 from pykraft.core.image.model import NO_LEADER_CHANGE, ZkMigrationState
 from pykraft.protocol.message import Message
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord

@@ -1,7 +1,5 @@
 """Follows the committed metadata log of a quorum, and keeps what a migration's status needs of its history."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ their commit may never arrive. A record is missed only if the leader appends it,
 Fetch requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 A plain Fetch from offset 0 would return the newest snapshot, even if the log still has the earlier records.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -12,8 +12,6 @@ The result is computed from the records and not from an image, because a snapsho
 Source: ConfigurationsDelta.java, ScramDelta.java, MetadataBatchLoader.java (3.9).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Final
 

@@ -10,8 +10,6 @@ An older broker keeps its log, so a restart does not protect it from the `possib
 Source: KafkaServer.scala (3.9).
 """
 
-from __future__ import annotations
-
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import ScramKey
 from pykraft.core.migration.client_entities import SCRAM_MECHANISMS

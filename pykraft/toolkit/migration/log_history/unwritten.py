@@ -1,7 +1,5 @@
 """Tracks the metadata records not yet written to ZooKeeper, and how long /migration has not advanced. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

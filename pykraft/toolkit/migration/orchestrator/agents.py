@@ -4,8 +4,6 @@ An agent reports the state of its node and applies the changes that the orchestr
 that holds the lock is the orchestrator.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@
 * The copy from ZooKeeper must have what the brokers showed before it, except for the changes of clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """The cluster that a plan describes: reads the files of its nodes, and polls its state."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Executes the steps of a migration, and the plan's `notify` command."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 The status and `run` share this check. Only `run` calls `prove`, which changes the cluster.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Runs a planned migration or rollback, either in this process or through the agents on the nodes' hosts."""
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The lines that an operator sees during a run: the step, what it waits for, and for how long."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The orchestrator's main loop: polls the cluster, asks for approval, and executes one step after the other."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence

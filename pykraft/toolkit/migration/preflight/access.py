@@ -3,8 +3,6 @@
 Source: ChannelBuilders.java, ControllerApis.scala, StandardAuthorizerData.authorize (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple

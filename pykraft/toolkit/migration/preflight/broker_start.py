@@ -5,8 +5,6 @@ parses every znode below /config/topics, whether the topic exists or not, and th
 Sources: core kafka.server.ZkConfigManager.startup, ConfigHandler.scala, kafka.zk.ConfigEntityZNode (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Collection, Iterator, Mapping

@@ -6,8 +6,6 @@ changes a listener. Source: KafkaServer.scala, BrokerServer.scala, BrokerMetadat
 DynamicListenerConfig.validateReconfiguration (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ Kafka's controller reads them only after it has claimed ZooKeeper, so the cluste
 ZkMigrationClient.scala, ZkConfigMigrationClient.scala, ZkData.scala, DelegationTokenManagerZk.scala (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Source: core kafka.zk.ZkMigrationClient and kafka.zk.migration.* (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from enum import Enum
 from random import Random

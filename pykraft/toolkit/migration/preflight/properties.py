@@ -5,8 +5,6 @@ moved to KRaft mode, and `controller` for a controller. `settings.start_checks` 
 file. Source: KRaftConfigs.java, docs/ops.html (kraft_zk_migration), Kafka 3.9.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ A controller still reports a setting that it ignores, so comparing the cluster's
 `pykraft.core.controller.releases` cites the Kafka source for each entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ or lose something; `warning`s should be checked. Source: docs/ops.html (kraft_zk
 KafkaConfig.scala, KRaftMigrationDriver.java, ClusterControlManager.java (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final

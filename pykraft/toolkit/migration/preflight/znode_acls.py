@@ -4,8 +4,6 @@ A znode gets its ACL when it is created, and inherits none. Changing its data ta
 deleting it take CREATE and DELETE on its parent. Source: PrepRequestProcessor.java (ZooKeeper), ZkData.defaultAcls.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from functools import reduce
 from operator import or_

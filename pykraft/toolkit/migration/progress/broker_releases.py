@@ -1,7 +1,5 @@
 """Asks brokers how old their Kafka release is. A ZooKeeper-mode broker's registration does not show its release."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final

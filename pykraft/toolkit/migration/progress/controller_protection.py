@@ -1,7 +1,5 @@
 """Asks the active controller whether it keeps out the clients that the cluster has kept out, for the status."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A blocker is a danger for the next broker that starts in KRaft mode. A danger th
 controller failover, is a warning. The codes are the names that `Difference` gives to these problems of Kafka.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final

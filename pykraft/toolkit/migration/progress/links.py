@@ -1,7 +1,5 @@
 """The node-to-node connections that a migration introduces, with their names for error messages."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

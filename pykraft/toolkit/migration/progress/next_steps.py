@@ -3,8 +3,6 @@
 Source: docs/ops.html (kraft_zk_migration), KafkaConfig.scala (3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

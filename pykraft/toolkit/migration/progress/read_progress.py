@@ -1,7 +1,5 @@
 """Reports the progress of a command that reads all of a large ZooKeeper."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 

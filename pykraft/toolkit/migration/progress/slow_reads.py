@@ -3,8 +3,6 @@
 Before `pykraft migration run` goes on after such a wait, it makes the checks again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

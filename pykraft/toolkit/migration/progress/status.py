@@ -4,8 +4,6 @@ The state of a stage depends only on the metadata image, the quorum's leader and
 Apache Kafka's controllers. Source: docs/ops.html (kraft_zk_migration), KRaftMigrationDriver.java (3.9).
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum

@@ -8,8 +8,6 @@ Nor does the offset prove that ZooKeeper is up to date: Kafka's controller drops
 still stores later offsets. So the verdict `on track` also needs `with_all_znodes_compared`.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """Waits until a stage of a migration is done."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple

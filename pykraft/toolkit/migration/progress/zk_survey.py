@@ -1,7 +1,5 @@
 """Reads ZooKeeper for `pykraft migration preflight` and `status`, and for `pykraft zk dump`. Writes nothing."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress

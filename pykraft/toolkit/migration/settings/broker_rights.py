@@ -3,8 +3,6 @@
 Source: DefaultKafkaPrincipalBuilder.java, AclAuthorizer.scala (Kafka 3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

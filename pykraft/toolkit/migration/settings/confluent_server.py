@@ -3,8 +3,6 @@
 The requirements are those of the vendor's published procedure. No test runs that distribution.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Hosts often have different key stores at the same path, so a file on this machine need not be the controller's.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from contextlib import suppress
@@ -12,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 import trio
+lazy from cryptography import x509
 
 from pykraft.common.address import HostPort
 from pykraft.common.path_checks import is_file
@@ -80,7 +79,5 @@ def _address(controller: KafkaConfig) -> HostPort:
 
 
 def _host_names(certificate: bytes) -> list[str]:
-    from cryptography import x509
-
     values = [extension.value for extension in x509.load_der_x509_certificate(certificate).extensions]
     return [str(name.value) for value in values if isinstance(value, x509.SubjectAlternativeName) for name in value]

@@ -1,7 +1,5 @@
 """Derives the settings that a KRaft controller takes over from the brokers, and checks that it has them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final

@@ -3,8 +3,6 @@
 Source: DynamicBrokerConfig.scala (fromPersistentProps, updateCurrentConfig), ZooKeeperServer.processConnectRequest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property, lru_cache

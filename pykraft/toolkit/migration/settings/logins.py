@@ -3,8 +3,6 @@
 Source: ChannelBuilders.java, JaasContext.loadServerContext, DefaultKafkaPrincipalBuilder.java.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, Self
 

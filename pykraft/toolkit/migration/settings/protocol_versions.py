@@ -1,7 +1,5 @@
 """Reads a broker's inter.broker.protocol.version. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

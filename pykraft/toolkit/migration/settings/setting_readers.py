@@ -7,8 +7,6 @@ Source: ControllerServer.scala, ControllerApis.scala, ControllerChannelManager.s
 KafkaController.scala, ZkAdminManager.scala, ServerTopicConfigSynonyms.java.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from enum import Enum, StrEnum, auto

@@ -7,8 +7,6 @@ removes. They read the file alone, as Kafka does before it applies any dynamic c
 Source: KafkaConfig.scala (validateValues), Kafka 3.9.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs the scenario files of one voter in a quorum of three. `voter_harness.py` lists their commands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.core.raft.voters.voter_harness import VoterHarness

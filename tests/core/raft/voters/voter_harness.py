@@ -14,8 +14,6 @@ node has sent.
     sleep MS                        advance the clock without running the node, as if its process were paused
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pykraft.core.raft import responses

@@ -1,7 +1,5 @@
 """Builds sample `Observation`s, the snapshots of a cluster's behaviour that are compared during a migration."""
 
-from __future__ import annotations
-
 import copy
 
 from pykraft.toolkit.migration.behaviour.observation import EndOffsets, Observation

@@ -1,7 +1,5 @@
 """A fake broker with configurable responses that records its requests, for testing the migration's behaviour check."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import suppress
 

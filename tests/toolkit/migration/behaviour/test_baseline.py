@@ -1,7 +1,5 @@
 """Storing the baseline, the record of a cluster's behaviour before its migration, in ZooKeeper."""
 
-from __future__ import annotations
-
 import json
 import random
 import zlib

@@ -1,7 +1,5 @@
 """Tests which changes from a cluster's pre-migration behaviour count as differences, and how they are reported."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

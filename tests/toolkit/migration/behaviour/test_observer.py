@@ -1,7 +1,5 @@
 """Tests the requests that record a cluster's behaviour, including when a broker denies or delays them."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.client.quorum import NodeRequestError

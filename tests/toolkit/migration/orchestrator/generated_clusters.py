@@ -3,8 +3,6 @@
 The controller files either come from `pykraft migration plan` or imitate handwritten ones.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import NamedTuple
 

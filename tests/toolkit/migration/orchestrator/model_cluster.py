@@ -1,7 +1,5 @@
 """A cluster model whose nodes execute each step of a migration at once."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Generates the properties files of a migration by hand, with the leftovers and mistakes that guides lead to."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import NamedTuple
 

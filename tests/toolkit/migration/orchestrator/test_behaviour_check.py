@@ -3,8 +3,6 @@
 Each run gets a new `BehaviourCheck`, as it would in a new process.
 """
 
-from __future__ import annotations
-
 import itertools
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Tests the nodes' properties files: inherited settings, dry-run blockers, and restoration by a rollback."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

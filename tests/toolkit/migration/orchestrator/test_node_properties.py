@@ -1,7 +1,5 @@
 """Tests how a node's server.properties is rewritten for each mode, leaving unrelated settings unchanged."""
 
-from __future__ import annotations
-
 import pytest
 
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import (

@@ -1,7 +1,5 @@
 """The orchestrator's main loop, called from Python on a virtual clock."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Migrations and rollbacks of simulated nodes, while the orchestrator, ZooKeeper and nodes fail."""
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence

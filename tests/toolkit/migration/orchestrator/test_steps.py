@@ -1,7 +1,5 @@
 """Tests how the orchestrator chooses its next step when migrating or rolling back, and when it waits instead."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

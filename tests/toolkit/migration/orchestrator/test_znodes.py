@@ -1,7 +1,5 @@
 """The stored form of the orchestrator's znodes, which processes of other releases read."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -3,8 +3,6 @@
 The contracts do not run pykraft's operations. They leave a controller its choice of leader, placement and error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The contracts of the APIs that change ACLs, client quotas and SCRAM credentials."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The contracts of the APIs with which brokers register, leave, and report their state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The contract of IncrementalAlterConfigs and AlterConfigs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """A part of a request that succeeds or fails on its own, such as one topic of CreateTopics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any

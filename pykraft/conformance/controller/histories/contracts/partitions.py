@@ -1,7 +1,5 @@
 """The contracts of the APIs that change ISRs, leaders and replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """The contracts of CreateTopics, CreatePartitions and DeleteTopics."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial

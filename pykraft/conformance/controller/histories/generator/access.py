@@ -1,7 +1,5 @@
 """Generates the requests that change ACLs, client quotas and SCRAM credentials, all for a history's own names."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Generates the requests of a broker's life: registrations, heartbeats, shutdowns, restarts and log directories."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Generates the requests that change the configs of a history's own topics and brokers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

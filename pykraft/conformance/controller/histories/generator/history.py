@@ -1,7 +1,5 @@
 """One generated history: its random choices, its own resources, and the controller that gets its requests."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random

@@ -8,8 +8,6 @@ A topic is given as the replicas of each partition, of which the first is the in
 state in which it was looked up, so an opening looks its partitions up again for each request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Final

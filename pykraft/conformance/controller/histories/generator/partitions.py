@@ -1,7 +1,5 @@
 """Generates the requests that change partitions: ISR changes, elections and reassignments."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The mix of random steps in a history."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 

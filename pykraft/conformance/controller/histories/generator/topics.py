@@ -1,7 +1,5 @@
 """Generates the requests that create, extend and delete topics."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

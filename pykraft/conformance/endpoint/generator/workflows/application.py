@@ -1,7 +1,5 @@
 """The simulated producers, consumers and admin client that scripted request sequences (workflows) use."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Scripted request sequences for groups whose members restart, change subscriptions and commit offsets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

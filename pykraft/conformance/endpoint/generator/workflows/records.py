@@ -1,7 +1,5 @@
 """Workflows of producers that retry, and of consumers that seek, while records are deleted."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.conformance.endpoint.allowances import MAX_TIMESTAMP

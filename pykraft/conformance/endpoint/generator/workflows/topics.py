@@ -1,7 +1,5 @@
 """Workflows in which topics are changed, or deleted and created again, while clients use them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.conformance.endpoint.generator.episodes import DEFAULT_REPLICAS_SINCE, RECOVERABLE

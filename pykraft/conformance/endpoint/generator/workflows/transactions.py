@@ -1,7 +1,5 @@
 """Scripted request sequences in which transactions interact with each other, group members and topic changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -3,8 +3,6 @@
 Offsets stay as they are: a NoOpRecord stands in for each record that is missing or cannot be used.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Describes which records an incomplete text dump really has, so that tools do not treat placeholders as facts."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Collection, Sequence
 from itertools import pairwise

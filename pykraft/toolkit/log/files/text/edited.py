@@ -1,7 +1,5 @@
 """Writes the edited copy of an excerpt. The copy is a text again, since a binary log cannot have gaps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from pykraft.core.log.batch import ControlRecordType

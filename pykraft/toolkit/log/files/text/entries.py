@@ -1,7 +1,5 @@
 """Splits pasted text into entries: the lines that Kafka printed, however they were wrapped, joined or coloured."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -4,8 +4,6 @@ Unknown brokers and topics get placeholder records in a snapshot that precedes t
 created as soon as the records have revealed its leader and ISR. Other records that cannot be applied are left out.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby

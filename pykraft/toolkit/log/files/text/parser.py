@@ -3,8 +3,6 @@
 The text may be as people paste it: among other text, indented, quoted, or with its lines wrapped.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Recognises text dumps of a metadata log, converts them to binary logs, and caches the results."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import cache

@@ -4,8 +4,6 @@ A value that no record sets was already what the snapshot shows. A value that a 
 record, unless it can have had only one other value: a broker that is unfenced was fenced.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Replays the records before a snapshot. Damage splits them into stretches, and only causes a warning."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final

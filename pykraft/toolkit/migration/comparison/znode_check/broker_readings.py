@@ -1,7 +1,5 @@
 """Parses znode contents as a ZooKeeper-mode broker does, so that equivalent spellings compare equal."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Flattens metadata into key-value pairs ("facts"), to compare the metadata log, ZooKeeper and a broker's view."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Collection, Mapping
 from enum import IntEnum, StrEnum

@@ -1,7 +1,5 @@
 """Reads ZooKeeper's metadata as a starting broker would, for comparison. Malformed data shows as a difference."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Tracks the latest restart or stop of a node until it takes effect, in a znode that outlives the orchestrator."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

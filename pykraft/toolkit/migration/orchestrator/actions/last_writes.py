@@ -4,8 +4,6 @@ No controller writes to ZooKeeper at that time, and the cluster has none. So onl
 read. Every write is fenced as a controller's is, and fails once a broker has taken over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Without this, a rolling restart concentrates leaderships on a few brokers until 
 permanently with auto.leader.rebalance.enable=false.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import Final

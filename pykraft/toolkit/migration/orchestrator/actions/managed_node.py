@@ -1,7 +1,5 @@
 """One node of a plan: its server.properties on this machine, and the commands that restart, stop and check it."""
 
-from __future__ import annotations
-
 import math
 import shlex
 import tempfile

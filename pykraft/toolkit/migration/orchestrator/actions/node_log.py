@@ -1,7 +1,5 @@
 """Finds the last error in the log of a Kafka node. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ ZooKeeper, and an election disturbs clients. The topic has a name that was never
 deletion is none of those that Kafka replays wrongly.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Runs a command of a plan in a shell."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Raises the versions of the partitions' state znodes to their partition epochs, for a rollback."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection
 from itertools import islice

@@ -11,8 +11,6 @@ can show that ZooKeeper has everything, and the handback has three steps:
 The followed log is only in memory. A process that finds the controllers stopped does not know what ZooKeeper lacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

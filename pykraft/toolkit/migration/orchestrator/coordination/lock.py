@@ -4,8 +4,6 @@ The lock is an ephemeral znode. A process that acquires the lock also writes ROO
 every change is first recorded in ROOT, on condition of the znode version that the owner last saw.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import socket

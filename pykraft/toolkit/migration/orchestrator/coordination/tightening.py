@@ -4,8 +4,6 @@ They are open if an earlier release created them, or if ZooKeeper was secured la
 any more would halt the migration, so they stay open until every agent reports that it may change /brokers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -5,8 +5,6 @@ change. A reader ignores fields that it does not know. If a release makes a chan
 it has to increase the version number in the JSON key `format`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Explains the likely causes of a stalled migration, and what an operator can safely do about them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pykraft.toolkit.migration.orchestrator.decisions.following_gates import idle_problems, lag_problems

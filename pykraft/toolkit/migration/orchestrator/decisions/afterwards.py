@@ -1,7 +1,5 @@
 """Lists the operator's follow-up tasks after a migration stage or a rollback has finished. Pure."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tells replicas that catch up slowly from replicas that are stuck, which look the same in a single poll. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from typing import Final

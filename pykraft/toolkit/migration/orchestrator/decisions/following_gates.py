@@ -1,7 +1,5 @@
 """Turns lagging broker metadata and stalled dual write into warnings and reasons to wait. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

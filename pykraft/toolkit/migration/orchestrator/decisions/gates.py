@@ -3,8 +3,6 @@
 Every stop of a running node passes `stop_problems`, whether it is a first try, a resumed one or a repeated one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final
 

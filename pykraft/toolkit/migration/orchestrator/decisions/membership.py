@@ -4,8 +4,6 @@ A broker whose first start is in migration mode gets a meta.properties of versio
 prepared with `kafka-storage format` gets version 1, which ZooKeeper mode rejects (KAFKA-20762).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pykraft.common.wording import some

@@ -1,7 +1,5 @@
 """A planned change of one node, with the commands that make it, as prompts and the dry run show it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The state of a cluster from which the orchestrator decides its next step, and what it shows about each node. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from math import inf
 

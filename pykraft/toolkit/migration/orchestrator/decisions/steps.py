@@ -4,8 +4,6 @@ A phase is a rolling restart that brings all nodes of one kind into one mode. Th
 the cluster, so an interrupted run resumes where the cluster is. Source: docs/ops.html (kraft_zk_migration).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The message texts of all reasons why a migration waits or is refused, each with its remedy. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Final, Literal, NamedTuple, Self

@@ -1,7 +1,5 @@
 """Queries what a broker knows about partitions and topic configs, with requests that change nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol

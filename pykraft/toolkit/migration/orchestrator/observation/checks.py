@@ -1,7 +1,5 @@
 """The checks of a migration that need the running controllers: their release, certificates and log."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Final

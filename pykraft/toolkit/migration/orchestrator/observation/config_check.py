@@ -3,8 +3,6 @@
 This finds Kafka's bug `replayed-log` after the first restart even if the records that would predict it are gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 

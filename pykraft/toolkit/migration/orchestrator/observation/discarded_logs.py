@@ -4,8 +4,6 @@ A controller that keeps trimming its log can make a broker unchecked again right
 polled the log meanwhile has missed little, and goes on. Nothing is stored, since a later run may have missed days.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pykraft.toolkit.migration.codes import Code

@@ -3,8 +3,6 @@
 Such a broker still sends its controlled shutdown to the stopped KRaft controllers, and hangs.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import trio

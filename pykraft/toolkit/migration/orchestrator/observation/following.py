@@ -9,8 +9,6 @@ connection that the controller opens with its own identity, and only after ZooKe
   metadata alone proves nothing, since an earlier controller may have sent it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The partitions of a cluster as a rolling restart needs them, from the metadata log or from ZooKeeper."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -6,8 +6,6 @@ restart elects a replica that has stopped fetching. So this module compares the 
 successors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ A starting broker replays all that is committed until it has caught up. So a use
 remove its other users (Kafka's bug `replayed-log`), although the log showed no danger before that restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

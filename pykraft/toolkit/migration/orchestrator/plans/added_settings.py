@@ -4,8 +4,6 @@ A rollback removes the block, unless the checksum in its first line shows that t
 must not change, because a later pykraft release has to recognise them in a migration that is under way.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Mapping

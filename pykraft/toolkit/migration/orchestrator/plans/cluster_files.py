@@ -1,7 +1,5 @@
 """Derives each node's server.properties for every migration stage from all nodes' files, and checks them. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

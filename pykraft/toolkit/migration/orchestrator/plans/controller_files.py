@@ -1,7 +1,5 @@
 """Derives complete controller files, and pykraft's own client settings, from the brokers' files. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 

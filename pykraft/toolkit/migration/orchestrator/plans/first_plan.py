@@ -1,7 +1,5 @@
 """Writes the first version of a plan and of the nodes' files, from ZooKeeper and the brokers' files. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """Generates the plan's `format` command, and detects which files the commands of a plan delete. Pure."""
 
-from __future__ import annotations
-
 import random
 import re
 from typing import Final

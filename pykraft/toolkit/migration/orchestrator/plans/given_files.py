@@ -5,8 +5,6 @@ saved one, and the controllers have files too. No file is then generated or gues
 brokers with the controllers' listener and login. The plan's `fetch` brings each present file that was not given.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Creates a plan and the files of its nodes on disk: all of them or none, and never over an existing file."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ restarted: if a run finds that file, it repeats the restart. Both are plain Java
 server.properties, so they carry no format version. Any other content needs a new suffix.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial

@@ -4,8 +4,6 @@ Every line that does not concern the migration stays, byte for byte, and so does
 the migration. Source: docs/ops.html (kraft_zk_migration), KafkaConfig.scala (3.9).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from enum import IntEnum, StrEnum

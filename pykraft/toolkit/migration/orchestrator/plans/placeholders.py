@@ -5,8 +5,6 @@ metacharacters, and a path that contains any is quoted and allowed only in a loc
 it is passed on standard input, and `{message}` becomes an environment variable that must not reach a second shell.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The plan of a migration: a TOML file with the nodes, and the commands that restart, stop and check them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, Final

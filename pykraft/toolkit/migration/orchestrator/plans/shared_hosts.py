@@ -4,8 +4,6 @@ The configuration does not reveal symbolic links or every alias of a host, so th
 again on the host.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import posixpath
 from collections.abc import Collection, Iterable, Iterator, Mapping
