@@ -15,7 +15,7 @@ lazy import trio
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
-from tests.support import situations
+from tests.support import idle_clock, situations
 from tests.support.defects.plugin import CaughtDefects
 from tests.support.jvm import jars_on_demand
 from tests.support.log_level import default_log_level
@@ -81,6 +81,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Recorder(path))
     config.pluginmanager.register(CaughtDefects(config))
     config.pluginmanager.register(situations)
+    config.pluginmanager.register(idle_clock)
     # Many tests run a user's pytest, each start of which would take a second longer with this plugin.
     environment = pytest.MonkeyPatch()
     environment.setenv("PYTEST_ADDOPTS", "-p no:schemathesis", prepend=" ")

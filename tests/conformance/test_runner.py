@@ -94,6 +94,7 @@ async def run_cases(*failures: Exception | None, stall_s: float = 0.0) -> list[R
 
 
 @pytest.mark.integration
+@pytest.mark.real_time
 async def test_a_case_that_fails_during_a_machine_stall_is_retried() -> None:
     assert [each.verdict for each in await run_cases(None, stall_s=2 * STALL_S)] == [Verdict.PASS]
 

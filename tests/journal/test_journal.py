@@ -9,7 +9,6 @@ from pykraft.journal import journal as module
 from pykraft.journal.journal import Journal
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.server.node import Node
-from pykraft.testing import serve_controller
 from pykraft.transport import KafkaRequest
 from tests.journal.frames import ANSWER, HEARTBEAT
 from tests.server.client import connected, create, envelope, register
@@ -36,9 +35,7 @@ async def test_requests_and_responses_are_kept(node: Node) -> None:
     assert inner.duration_s is not None
 
 
-async def test_a_request_lists_the_offsets_of_the_records_that_it_wrote(nursery: trio.Nursery) -> None:
-    # Without NoOpRecords, so that only the requests move the end of the log.
-    node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
+async def test_a_request_lists_the_offsets_of_the_records_that_it_wrote(node: Node) -> None:
     journal = Journal()
     node.services.gate.interceptors = (journal,)
     async with connected(node) as client:

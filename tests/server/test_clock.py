@@ -27,6 +27,7 @@ def hours_ahead(time_ms):
     return round((time_ms - real_time.time_ms()) / HOUR_MS)
 
 
+@pytest.mark.real_time
 async def test_the_wall_clock_follows_only_forward_host_clock_jumps_and_timeouts_ignore_all_jumps(host):
     now_ms = clock.wall_clock()
     timeouts_ms = clock.without_pauses(now_ms)

@@ -1,6 +1,5 @@
 """Fetch, FetchSnapshot and the quorum's RPCs over the wire."""
 
-import time
 from collections import Counter
 from typing import Any
 
@@ -29,8 +28,7 @@ from pykraft.protocol.record_frame import decode_record
 from pykraft.server.node import Node
 from pykraft.server.quorum.driver import FETCHES_AT_ONCE
 from pykraft.testing import serve_controller
-from tests.server.client import DEADLINE_S, connected, fetch, register
-from tests.support.waiting import async_until
+from tests.server.client import connected, fetch, register
 
 TOPIC = "__cluster_metadata"
 
@@ -42,9 +40,7 @@ def partition(response: Any) -> Any:
 
 
 @pytest.mark.parametrize("version", [13, 14, 15, 16, 17])
-async def test_an_observer_reads_the_log_from_its_start(nursery: trio.Nursery, version: int) -> None:
-    # Without NoOpRecords, which a Fetch can return before they are committed.
-    node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
+async def test_an_observer_reads_the_log_from_its_start(node: Node, version: int) -> None:
     request = fetch(node, 0)
     if version < 15:
         request.replica_id, request.replica_state = 7, ReplicaState()
@@ -75,9 +71,7 @@ async def test_fetch_version_12_gets_invalid_request_as_in_kafka(node: Node) -> 
         assert (await client.ask(request, 12)).error_code == ErrorCode.INVALID_REQUEST
 
 
-async def test_a_fetch_at_the_log_end_waits_for_an_append(nursery: trio.Nursery) -> None:
-    # Without NoOpRecords, which a Fetch can return before they are committed.
-    node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
+async def test_a_fetch_at_the_log_end_waits_for_an_append(node: Node) -> None:
     async with connected(node) as observer, connected(node) as broker:
         end = partition(await observer.ask(fetch(node, 0))).high_watermark
         received: list[Any] = []
@@ -87,7 +81,7 @@ async def test_a_fetch_at_the_log_end_waits_for_an_append(nursery: trio.Nursery)
 
         async with trio.open_nursery() as fetching:
             fetching.start_soon(wait)
-            await async_until(lambda: bool(node.services.quorum._waiting), deadline_s=DEADLINE_S)
+            await trio.sleep(0.01)
             epoch = await register(broker, node)
         result = received[0]
         assert result.records
@@ -95,13 +89,12 @@ async def test_a_fetch_at_the_log_end_waits_for_an_append(nursery: trio.Nursery)
         assert epoch >= end
 
 
-async def test_a_fetch_without_new_records_returns_after_max_wait_ms(nursery: trio.Nursery) -> None:
-    node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
+async def test_a_fetch_without_new_records_returns_after_max_wait_ms(node: Node) -> None:
     async with connected(node) as observer:
         end = partition(await observer.ask(fetch(node, node.log.end_offset))).high_watermark
-        begun = time.monotonic()
+        begun_s = trio.current_time()
         result = partition(await observer.ask(fetch(node, end, max_wait_ms=120)))
-        assert 0.1 < time.monotonic() - begun < 5
+        assert trio.current_time() - begun_s == pytest.approx(0.12, abs=0.01)
         assert (result.records, result.high_watermark) == (b"", end)
 
 
@@ -200,10 +193,9 @@ async def test_a_static_voter_set_cannot_be_changed(nursery: trio.Nursery) -> No
 
 
 async def test_waiting_fetches_are_completed_in_small_groups_so_that_other_requests_are_not_starved(
-    nursery: trio.Nursery,
+    node: Node,
 ) -> None:
     """The sockets are polled for other requests after every `FETCHES_AT_ONCE` responses."""
-    node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
     polls = Polls()
     poll_counts: list[int] = []
 

@@ -71,9 +71,7 @@ async def test_an_interceptor_can_observe_and_reject_broker_requests(node: Node)
     assert seen == ["BrokerHeartbeatRequestData", "CreateTopicsRequestData"]
 
 
-async def test_an_interceptor_sees_append_fsync_and_flush_in_order(nursery: trio.Nursery) -> None:
-    # Without NoOpRecords, whose disk operations would pass the gate too.
-    node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
+async def test_an_interceptor_sees_append_fsync_and_flush_in_order(node: Node) -> None:
     seen: list[Any] = []
 
     async def collect(message: Any, deliver: Deliver) -> Any:

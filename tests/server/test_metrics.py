@@ -70,8 +70,7 @@ async def read(address: str) -> dict[tuple[str, str], float]:
 
 
 async def test_metrics_report_controller_gauges_and_request_counts(nursery: trio.Nursery, tmp_path: Path) -> None:
-    # Without NoOpRecords, so that the log still ends where it did at the scrape.
-    node, address = await measured(nursery, tmp_path, **{"metadata.max.idle.interval.ms": "0"})
+    node, address = await measured(nursery, tmp_path)
     async with connected(node) as client:
         for _ in range(3):
             await client.ask(HELLO)

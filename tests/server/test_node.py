@@ -375,6 +375,7 @@ async def test_the_node_listens_on_the_configured_host(nursery: trio.Nursery, ho
         assert (await client.ask(HELLO, 4)).error_code == ErrorCode.NONE
 
 
+@pytest.mark.real_time  # With an interval of 0, the controller is never idle.
 async def test_all_timers_fire_without_an_error(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 1)
     node = await serve_controller(

@@ -202,10 +202,10 @@ async def test_add_raft_voter_responds_before_the_commit_if_ack_when_committed_i
 ) -> None:
     """Kafka's auto-joining controllers need the early response, because they do not fetch while they wait for it."""
     monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
-    first = await start(nursery, tmp_path, 1, release="4.2", metadata_max_idle_interval_ms=0, **STEADY)
+    first = await start(nursery, tmp_path, 1, release="4.2", **STEADY)
     options = {"controller_quorum_bootstrap_servers": first.address, "controller_quorum_auto_join_enable": True}
     second = await start(nursery, tmp_path, 2, release="4.2", **options)
-    # Without NoOpRecords, the registrations of the controllers are the last records before the voter change.
+    # The controllers register, and the observer catches up, before the voter change.
     with trio.fail_after(DEADLINE_S):
         while not (await features(first, 1) and await features(first, 2) and await has_caught_up_observer(first)):  # noqa: ASYNC110
             await trio.sleep(0.01)
