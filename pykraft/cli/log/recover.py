@@ -15,8 +15,9 @@ from pykraft.common.progress import Bar
 from pykraft.common.written_files import naming
 from pykraft.protocol.uuids import uuid_from_text
 from pykraft.toolkit.log.recovery import instructions
+from pykraft.toolkit.log.recovery.decision import ConflictError, Identity
 from pykraft.toolkit.log.recovery.inputs import Inputs
-from pykraft.toolkit.log.recovery.new_log import ConflictError, Identity, Recovery, recover
+from pykraft.toolkit.log.recovery.new_log import Recovery, recover
 from pykraft.transport import NODE_ID_MAX
 
 

@@ -16,7 +16,7 @@ from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_broker_record import BrokerFeature
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.toolkit.log.errors import warn_once
-from pykraft.toolkit.log.recovery import new_log, repairs
+from pykraft.toolkit.log.recovery import decision, repairs
 from tests.toolkit.log.disks import FUTURE, STRAY, write_offsets, write_replica, write_segment
 from tests.toolkit.log.logs import Log, change, config, register, topic, topic_id
 from tests.toolkit.log.recovery_operator import (
@@ -695,7 +695,7 @@ def test_recovery_writes_nothing_if_its_plan_fails_the_safety_check(forgotten, m
         getattr(plan, forgotten).clear()
         return plan, report
 
-    monkeypatch.setattr(new_log, "decide", decide)
+    monkeypatch.setattr(decision, "decide", decide)
     replica(1, TAIL)
     replica(1, WHOLE, FUTURE)
     segment = replica(2, WHOLE) / f"{20:020}.log"
