@@ -107,7 +107,7 @@ def decode_toml(text: str) -> dict[str, Any]:
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise DocumentError(f"{_reason(error)}{_about_invisible(text, error)}; the format is TOML") from None
+        raise DocumentError(f"{_reason(error)}{_about_invisible(error)}; the format is TOML") from None
     except RecursionError:
         raise DocumentLimitError(_TOO_DEEP) from None
     except ValueError:  # int() has a higher limit of its own.
@@ -116,12 +116,9 @@ def decode_toml(text: str) -> dict[str, Any]:
     return document
 
 
-def _about_invisible(text: str, error: tomllib.TOMLDecodeError) -> str:
+def _about_invisible(error: tomllib.TOMLDecodeError) -> str:
     """Return a clause that names the character at an error's position if an editor would not show it, else ""."""
-    if (position := re.search(r"line (\d+), column (\d+)\)$", str(error))) is None:
-        return ""
-    line, column = map(int, position.groups())
-    character = text.split("\n")[line - 1][column - 1 : column]
+    character = error.doc[error.pos : error.pos + 1]
     if character.isascii() or character.isprintable():
         return ""
     name = f"U+{ord(character):04X} {unicodedata.name(character, '')}".rstrip()
