@@ -3,6 +3,7 @@
 import argparse
 import json
 import re
+import shlex
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -134,7 +135,8 @@ async def _plan(options: argparse.Namespace) -> int:
         print(f"{options.plan} has {len(brokers)} brokers and {len(voters)} controllers.")
         for line in (*(f"Wrote {path}." for path in files), *notes):
             print(line)
-        print(f"Edit the plan's commands, then run `pykraft migration run {options.plan} --until finalized --dry-run`.")
+        quoted = shlex.quote(str(options.plan))
+        print(f"Edit the plan's commands, then run `pykraft migration run {quoted} --until finalized --dry-run`.")
         if moved:
-            print(f"To go back instead, run `pykraft migration rollback {options.plan} --dry-run`.")
+            print(f"To go back instead, run `pykraft migration rollback {quoted} --dry-run`.")
     return DONE
