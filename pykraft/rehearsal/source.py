@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.client import zk_connection
 from pykraft.common.path_checks import exists
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
@@ -62,7 +63,7 @@ async def read_zookeeper(plan: Plan, directory: Path, report: Callable[[str], No
     Raises SecurityError, UserFileError, ZooKeeperError.
     """
     security = zookeeper_security(plan, directory)
-    async with zk_survey.zookeeper(plan.zookeeper, security) as port:
+    async with zk_connection.zookeeper(plan.zookeeper, security) as port:
         survey = await zk_survey.survey(ReportingPort(port, report), security)
         reports = await dump_tree(port, [znodes.REPORTS]) if plan.agents else {}
     return msgspec.structs.replace(survey, tree=survey.tree | reports)

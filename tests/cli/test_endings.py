@@ -72,9 +72,9 @@ def test_an_unknown_log_level_is_refused_with_the_valid_levels(command: list[str
 def test_an_unreachable_zookeeper_gives_a_one_line_error() -> None:
     """The error is printed once, not for each connection attempt."""
     code = (
-        "import sys; from pykraft.toolkit.migration.progress import zk_survey as survey;"
+        "import sys; from pykraft.client import zk_connection;"
         "from pykraft.cli.main import main;"
-        "survey.ZOOKEEPER_TIMEOUT_MS = 500; sys.exit(main(['zk', 'dump', '--zookeeper', '127.0.0.1:1']))"
+        "zk_connection.ZOOKEEPER_TIMEOUT_MS = 500; sys.exit(main(['zk', 'dump', '--zookeeper', '127.0.0.1:1']))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == 2

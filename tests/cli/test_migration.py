@@ -16,6 +16,7 @@ import trio
 
 import pykraft.testing
 from pykraft.cli.main import main
+from pykraft.client import zk_connection
 from pykraft.client.metadata_log import LogReader
 from pykraft.client.quorum import connected_to_leader
 from pykraft.core.image.metadata_image import MetadataImage
@@ -41,7 +42,6 @@ from pykraft.testing import ControllerError
 from pykraft.toolkit.log.files.reader import StoredLog
 from pykraft.toolkit.log.records.image_json import image_to_json
 from pykraft.toolkit.migration.log_history.leaders_log import CONTROLLER_TIMEOUT_S, LeadersLog
-from pykraft.toolkit.migration.progress import zk_survey as survey
 from pykraft.toolkit.migration.progress.status import StatusFacts, ZooKeeperFacts, metrics
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.port import ANY_VERSION, SetData
@@ -111,7 +111,7 @@ def zookeeper(monkeypatch: pytest.MonkeyPatch) -> FakeZooKeeper:
         yield port
         port.close()
 
-    monkeypatch.setattr(survey, "zookeeper", fake)
+    monkeypatch.setattr(zk_connection, "zookeeper", fake)
     return server
 
 

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from pykraft.cli.main import main
+from pykraft.client import zk_connection
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.toolkit.migration.orchestrator.plans.first_plan import first_plan
 from pykraft.toolkit.migration.orchestrator.plans.plan import parse_plan
-from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.transport import broker_of
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
@@ -65,7 +65,7 @@ def zookeeper(monkeypatch, tmp_path):
         with closing(server.connect()) as port:
             yield port
 
-    monkeypatch.setattr(zk_survey, "zookeeper", connect)
+    monkeypatch.setattr(zk_connection, "zookeeper", connect)
     with socket.socket() as held:  # The controller's port, which refuses connections.
         held.bind(("127.0.0.1", 0))
         monkeypatch.setitem(globals(), "_held", held)
@@ -124,6 +124,12 @@ def with_local_commands(text):
     for copy in Path("nodes").glob("broker-?.properties"):
         shutil.copy(copy, f"on-node-{copy.stem[-1]}")
     return re.sub(r"\b(ssh|scp) ", "false ", text)
+
+
+def test_the_printed_command_names_a_plan_with_a_space_in_one_word(zookeeper, capsys):
+    voters = f"3000@127.0.0.1:{_held.getsockname()[1]}"
+    assert main(["migration", "plan", "my plan.toml", "--zookeeper", "zk:2181", "--voters", voters, *FILES]) == 0
+    assert "`pykraft migration run 'my plan.toml' --until" in capsys.readouterr().out
 
 
 def test_a_generated_plan_keeps_what_was_edited_on_a_node_since(zookeeper, tmp_path, capfd):

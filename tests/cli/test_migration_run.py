@@ -22,6 +22,7 @@ import trio
 import pykraft.testing
 from pykraft.cli.main import main
 from pykraft.cli.migration.run import prompt
+from pykraft.client import zk_connection
 from pykraft.testing import simulated_brokers
 from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import release
 from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
@@ -31,7 +32,6 @@ from pykraft.toolkit.migration.orchestrator.plans import node_files
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode
 from pykraft.toolkit.migration.orchestrator.plans.plan import PlanError, parse_plan
 from pykraft.toolkit.migration.orchestrator.runner import ApprovalRequest
-from pykraft.toolkit.migration.progress import zk_survey as survey
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
@@ -94,7 +94,7 @@ def zookeeper(monkeypatch: pytest.MonkeyPatch) -> FakeZooKeeper:
         finally:
             port.close()
 
-    monkeypatch.setattr(survey, "zookeeper", fake)
+    monkeypatch.setattr(zk_connection, "zookeeper", fake)
     return server
 
 

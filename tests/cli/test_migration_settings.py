@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from pykraft.cli.main import main
+from pykraft.client import zk_connection
 from pykraft.testing import controller, small_zookeeper
-from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.zookeeper.port import ANY_VERSION, SetData
 from tests.core.migration.migrating_controller import make
 
@@ -59,7 +59,7 @@ def zookeeper(monkeypatch, tmp_path):
         finally:
             port.close()
 
-    monkeypatch.setattr(zk_survey, "zookeeper", connect)
+    monkeypatch.setattr(zk_connection, "zookeeper", connect)
     monkeypatch.chdir(tmp_path)
     return server
 

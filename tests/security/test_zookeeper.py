@@ -5,9 +5,9 @@ from typing import Final
 
 import pytest
 
+from pykraft.client import zk_connection
 from pykraft.security.settings import LOGIN_FILE, SecurityError
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
-from pykraft.toolkit.migration.progress import zk_survey as survey
 from pykraft.zookeeper import kazoo_port
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig
 from tests.security.certificates import pkcs12_file, trust_file
@@ -49,7 +49,7 @@ def test_a_command_passes_zookeeper_set_acl_to_its_connection(monkeypatch: pytes
     """The znodes that commands create need ACLs, because their content can make migration agents restart nodes."""
     used: list[ZooKeeperConfig] = []
     monkeypatch.setattr(kazoo_port, "open_zookeeper", lambda config, on_slow: used.append(config))
-    survey.zookeeper("zk:2181", ZooKeeperSecurity(sets_acl=sets_acl))
+    zk_connection.zookeeper("zk:2181", ZooKeeperSecurity(sets_acl=sets_acl))
     assert [config.set_acl for config in used] == [sets_acl]
 
 

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from pykraft.cli.shared.common import ADDRESS_PREFIX, client_security, command_config_option, host_port, say
+from pykraft.client import zk_connection
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.security.zookeeper import ZooKeeperSecurity
@@ -15,7 +16,6 @@ from pykraft.toolkit.log.files.text.source import is_from_text, require_binary
 from pykraft.toolkit.log.records.image_json import image_to_json
 from pykraft.toolkit.log.records.secrets import has_hidden_secrets
 from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
-from pykraft.toolkit.migration.progress import zk_survey as survey
 from pykraft.zookeeper.port import ZooKeeperPort
 
 
@@ -75,9 +75,9 @@ def check_security_files(options: argparse.Namespace) -> None:
 
 def zookeeper(options: argparse.Namespace) -> AbstractAsyncContextManager[ZooKeeperPort]:
     """Connect to --zookeeper, without creating its chroot. Raises ZooKeeperError, UsageError."""
-    seconds = survey.ZOOKEEPER_TIMEOUT_MS // 1000
+    seconds = zk_connection.ZOOKEEPER_TIMEOUT_MS // 1000
     notice = f"Waiting for ZooKeeper at {options.zookeeper}, for {seconds} s at most"
-    return survey.zookeeper(options.zookeeper, zookeeper_security(options), on_slow=partial(say, notice))
+    return zk_connection.zookeeper(options.zookeeper, zookeeper_security(options), on_slow=partial(say, notice))
 
 
 def image_options(parser: argparse.ArgumentParser, *, data: bool = True) -> None:

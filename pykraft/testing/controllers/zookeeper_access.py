@@ -6,6 +6,7 @@ from typing import Final
 
 import trio
 
+from pykraft.client import zk_connection
 from pykraft.common.blocking import run_blocking
 from pykraft.core.migration.operations import ZkOperation
 from pykraft.core.migration.zk_contents import PlainPasswords
@@ -13,7 +14,6 @@ from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.controllers.handle import copied_image_of
 from pykraft.toolkit.migration.comparison.zk_comparison import Compare, missing_operations
-from pykraft.toolkit.migration.progress import zk_survey as survey
 from pykraft.zookeeper.dump import ZnodeDump, load_tree
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
@@ -35,7 +35,7 @@ async def connected(zookeeper: ZooKeeper) -> AsyncIterator[ZooKeeperPort]:
         finally:
             simulated.close()
     else:
-        async with survey.zookeeper(zookeeper) as port:
+        async with zk_connection.zookeeper(zookeeper) as port:
             yield port
 
 

@@ -8,13 +8,13 @@ import pytest
 import trio
 
 from pykraft.cli.main import main
+from pykraft.client import zk_connection
 from pykraft.core.log.metadata_log import MetadataLog
 from pykraft.core.migration import claim_record, refused_logs
 from pykraft.core.migration.states import EMPTY
 from pykraft.testing import WaitTimeoutError
 from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 from pykraft.toolkit.migration.orchestrator.observation import checks
-from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.toolkit.migration.progress.status import has_older_log
 from pykraft.toolkit.migration.progress.status_facts import status_facts
 from pykraft.zookeeper.errors import ConnectTimeoutError
@@ -55,7 +55,7 @@ def command(kafka_migration, monkeypatch, capsys):
         log = ["--data", str(data)] if data else ["--bootstrap-controller", kafka_migration.controller.address]
         nodes = [*log, "--zookeeper", "zk"]
         with monkeypatch.context() as patch:
-            patch.setattr(zk_survey, "zookeeper", connect)
+            patch.setattr(zk_connection, "zookeeper", connect)
             return main(["migration", *words, *nodes]), capsys.readouterr().out
 
     return run
@@ -220,7 +220,7 @@ def test_finalize_refuses_a_log_that_it_has_not_compared_with_zookeeper(kafka_mi
         code, printed = command("finalize", "--force", data=directory)
         assert (code, "--accept not-compared:zookeeper" in printed) == (1, True), path
         m.zookeeper.set(path, content)
-    monkeypatch.setattr(zk_survey, "zookeeper", connect)
+    monkeypatch.setattr(zk_connection, "zookeeper", connect)
     finalize = ["migration", "finalize", "--data", str(directory), "--json"]
     for options, is_finalized in (
         ([], False),

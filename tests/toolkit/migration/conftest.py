@@ -7,7 +7,8 @@ import pytest
 
 from pykraft import testing
 from pykraft.cli.main import main
-from pykraft.toolkit.migration.progress import status_facts, zk_survey
+from pykraft.client import zk_connection
+from pykraft.toolkit.migration.progress import status_facts
 
 
 @pytest.fixture
@@ -27,7 +28,7 @@ def migrated(monkeypatch):
                 yield (port := m.zookeeper.connect())
                 port.close()
 
-            monkeypatch.setattr(zk_survey, "zookeeper", connect)
+            monkeypatch.setattr(zk_connection, "zookeeper", connect)
             return m
 
         yield start

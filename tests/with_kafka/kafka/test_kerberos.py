@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from pykraft.cli.main import main
+from pykraft.client import zk_connection
 from pykraft.client.quorum import connected
 from pykraft.common.polling import async_poll
 from pykraft.lab.cluster import Lab
@@ -18,7 +19,6 @@ from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import KRB5_FILE, LOGIN_FILE
 from pykraft.security.zookeeper import ZooKeeperSecurity
-from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.zookeeper.errors import AuthError
 from pykraft.zookeeper.port import ReadError
 from tests.security.kdc import REALM, needs_kdc, running_kdc, with_keytab
@@ -117,7 +117,7 @@ async def wait_topics(broker, names):
 
 
 async def check_zookeeper(connect, kerberos):
-    async with zk_survey.zookeeper(connect, ZooKeeperSecurity.of(kerberos)) as port:
+    async with zk_connection.zookeeper(connect, ZooKeeperSecurity.of(kerberos)) as port:
         await port.break_connection(expires=False)
         await port.session.wait_connected()
         read = partial(port.read_acls, ["/brokers/topics/orders"])
@@ -126,7 +126,7 @@ async def check_zookeeper(connect, kerberos):
     for name, advice in (("other", "rejected.*runs as other/localhost"), ("absent", "check the service name")):
         wrong = ZooKeeperSecurity.of(kerberos | {"zookeeper.sasl.client.username": name})
         with pytest.raises(AuthError, match=advice):
-            async with zk_survey.zookeeper(connect, wrong):
+            async with zk_connection.zookeeper(connect, wrong):
                 pass
 
 

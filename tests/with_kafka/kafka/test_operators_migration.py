@@ -9,6 +9,7 @@ import trio
 from confluent_kafka.admin import ResourceType
 
 from pykraft.cli.main import main
+from pykraft.client.zk_connection import zookeeper
 from pykraft.lab import jars
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
@@ -18,7 +19,6 @@ from pykraft.toolkit.migration.behaviour.baseline import read_baseline
 from pykraft.toolkit.migration.orchestrator.behaviour_check import advertised_listeners
 from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState
 from pykraft.toolkit.migration.orchestrator.observation.failover import brokers_not_following
-from pykraft.toolkit.migration.progress.zk_survey import zookeeper
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data, set_data
 from pykraft.zookeeper.port import ANY_VERSION, Delete

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 import pytest
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
+from pykraft.client import zk_connection
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import properties_text
 from pykraft.lab.facts import zookeeper_session
@@ -22,7 +23,6 @@ from pykraft.toolkit.migration.orchestrator.coordination.lock import (
     update_state,
 )
 from pykraft.toolkit.migration.orchestrator.coordination.znodes import LOCK, REPORTS, ROOT, report_path
-from pykraft.toolkit.migration.progress import zk_survey
 from tests.support.command import started
 from tests.support.waiting import until
 
@@ -67,7 +67,7 @@ class Site:
                 client.create(path, node.data, acl=acls)
 
     def session(self, *, has_login):
-        return zk_survey.zookeeper(self.connect, ZooKeeperSecurity.of(self.login) if has_login else IN_PLAINTEXT)
+        return zk_connection.zookeeper(self.connect, ZooKeeperSecurity.of(self.login) if has_login else IN_PLAINTEXT)
 
     def open_znodes(self, *paths):
         return [path for path in paths if self.client.get_acls(path)[0] == OPEN_ACL_UNSAFE]

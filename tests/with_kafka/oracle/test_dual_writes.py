@@ -15,6 +15,7 @@ import msgspec
 import pytest
 import trio
 
+from pykraft.client import zk_connection
 from pykraft.client.zk_reader import read_contents
 from pykraft.core.controller.migration_differences import Difference
 from pykraft.core.image.metadata_image import MetadataImage
@@ -30,7 +31,6 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
 from pykraft.server.migration.jobs import check_copy
 from pykraft.toolkit.migration.comparison import zk_comparison
-from pykraft.toolkit.migration.progress import zk_survey
 from pykraft.zookeeper.znodes import ZnodeError
 from tests.support.profile import seeds
 from tests.with_kafka.oracle.copy_oracle import copy_oracle
@@ -51,8 +51,8 @@ def oracle(tmp_path_factory):
 def test_a_broker_reads_the_same_metadata_from_pykrafts_and_kafkas_dual_writes(oracle, seed):
     async def migrate():
         async with (
-            zk_survey.zookeeper(oracle.address + PYKRAFT) as port,
-            zk_survey.zookeeper(oracle.address + KAFKA) as kafkas_port,
+            zk_connection.zookeeper(oracle.address + PYKRAFT) as port,
+            zk_connection.zookeeper(oracle.address + KAFKA) as kafkas_port,
         ):
             return await Migrations(oracle, Generator(seed), port, kafkas_port).unexplained()
 

@@ -9,6 +9,7 @@ import json
 import pytest
 import trio
 
+from pykraft.client import zk_connection
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.server.migration.skipped_znodes import is_skipped_by_kafka
@@ -128,7 +129,7 @@ def test_granted_sessions_returns_the_session_timeouts_that_zookeeper_negotiates
     files = [{"zookeeper.session.timeout.ms": "90000"}, {"zookeeper.session.timeout.ms": "7000"}, {}]
 
     async def granted():
-        async with zk_survey.zookeeper(kafka.address) as port:
+        async with zk_connection.zookeeper(kafka.address) as port:
             return await zk_survey.granted_sessions(port, files)
 
     assert trio.run(granted) == {90_000: 20 * TICK_MS, 7_000: 7_000, 18_000: 18_000}

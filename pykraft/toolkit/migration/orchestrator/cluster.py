@@ -9,6 +9,7 @@ from typing import Final, Self
 import msgspec
 import trio
 
+from pykraft.client import zk_connection
 from pykraft.client.quorum import NodeRequestError, RejectedError
 from pykraft.common import real_time
 from pykraft.common.path_checks import exists
@@ -139,7 +140,7 @@ class PlannedCluster:
         self._client = _from_file(plan, directory, "command_config", lambda config: config)
         self.security = _from_file(plan, directory, "command_config", ClientSecurity.of_client)
         self._zookeeper_security = zookeeper_security(plan, directory)
-        self._connect = connect or partial(survey.zookeeper, plan.zookeeper, self._zookeeper_security)
+        self._connect = connect or partial(zk_connection.zookeeper, plan.zookeeper, self._zookeeper_security)
         self.log: LeadersLog | None = None
         self.port: ZooKeeperPort | None = None
         self.lock, self.acceptances = MigrationLock(), Acceptances(plan.accept)

@@ -1,9 +1,7 @@
 """Reads ZooKeeper for `pykraft migration preflight` and `status`, and for `pykraft zk dump`. Writes nothing."""
 
-import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
-from functools import partial
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import trio
@@ -34,7 +32,6 @@ from pykraft.zookeeper.ops import get_children_many, get_data, get_data_many, pr
 from pykraft.zookeeper.port import DataResult, ReadError, Stat, ZooKeeperPort
 from pykraft.zookeeper.znodes import BrokerRegistration
 
-ZOOKEEPER_TIMEOUT_MS: Final = 15_000
 PROBE_MS_MIN: Final = 6_000
 """The minimum session timeout to request when probing which timeouts ZooKeeper grants.
 
@@ -52,28 +49,6 @@ class StoredMetadata(NamedTuple):
 
 
 type ReadStored = Callable[[ZooKeeperPort], Awaitable[StoredMetadata]]
-
-
-def zookeeper(
-    connect: str, security: ZooKeeperSecurity = IN_PLAINTEXT, *, on_slow: Callable[[], None] | None = None
-) -> AbstractAsyncContextManager[ZooKeeperPort]:
-    """Return a context manager that connects to ZooKeeper at `HOST:PORT,…/chroot`. Raises ZooKeeperError.
-
-    A missing chroot is not created. Without zookeeper.set.acl, new znodes are as well protected as /brokers. If
-    connecting takes long, `on_slow` is called. By default a warning with the address is logged.
-    """
-    on_slow = on_slow or partial(logging.getLogger(__name__).warning, "Waiting for ZooKeeper at %s", connect)
-    # Without any handler, Python prints every failed attempt to stderr.
-    logging.getLogger(kazoo_port.__name__).addHandler(logging.NullHandler())
-    config = kazoo_port.ZooKeeperConfig(
-        connect=connect,
-        session_timeout_ms=ZOOKEEPER_TIMEOUT_MS,
-        connection_timeout_ms=ZOOKEEPER_TIMEOUT_MS,
-        create_chroot=False,
-        security=security,
-        set_acl=security.sets_acl,
-    )
-    return kazoo_port.open_zookeeper(config, on_slow)
 
 
 async def survey(

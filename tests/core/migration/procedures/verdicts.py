@@ -21,11 +21,12 @@ from unittest import mock
 import trio
 
 from pykraft.cli.migration import status as command
+from pykraft.client import zk_connection
 from pykraft.lab.jars import DEFAULT_VERSION
 from pykraft.server import snapshots
 from pykraft.testing.controllers import admin
 from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
-from pykraft.toolkit.migration.progress import status_facts, zk_survey
+from pykraft.toolkit.migration.progress import status_facts
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError
 from tests.core.migration.procedures.causes import CAUSES, Operator
@@ -74,7 +75,7 @@ def judge(story):
 
     with (
         tempfile.TemporaryDirectory() as directory,
-        mock.patch.object(zk_survey, "zookeeper", read_only),
+        mock.patch.object(zk_connection, "zookeeper", read_only),
         mock.patch.object(status_facts, "READ_AGAIN_AFTER_S", 0),
         mock.patch.object(status_facts, "WRITE_IN_FLIGHT_S", 0),
         mock.patch.object(status_facts, "STANDSTILL_S", math.inf),
