@@ -1,7 +1,16 @@
-"""`python -m pykraft` is the command `pykraft`."""
+"""The entry point of the command `pykraft` and of `python -m pykraft`."""
 
 import sys
 
-from pykraft.cli.main import main
+from pykraft.common import imports
+lazy from pykraft.cli import main as command
 
-sys.exit(main())
+
+def main() -> int:
+    """Run the command line in a process of pykraft's own, and return the exit code."""
+    imports.defer_all()
+    return command.main()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

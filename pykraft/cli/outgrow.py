@@ -17,6 +17,7 @@ from pykraft.cli.shared.common import (
     table,
 )
 from pykraft.client.handover import ClusterFacts, Step, Turn, hand_over
+from pykraft.common.imports import import_ahead
 
 CONTROLLERS: Final = 3
 
@@ -60,6 +61,8 @@ async def run_outgrow(options: argparse.Namespace) -> int:
     """Print or execute the next steps of the handover. Return 0 if it is done, 1 if steps remain."""
     if options.controllers < 1:
         raise UsageError(f"--controllers {options.controllers}: a quorum needs at least 1 voter")
+    if options.execute:
+        import_ahead()
     facts, step = await hand_over(
         options.bootstrap_controller,
         options.leaving,

@@ -2,8 +2,6 @@
 
 import gc
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Final
 
 from pykraft.common import collector
@@ -30,17 +28,3 @@ def favour_event_loop() -> None:
     if collector.freeze_survivors not in gc.callbacks:
         gc.callbacks.append(collector.freeze_survivors)
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-
-
-@contextmanager
-def importing() -> Iterator[None]:
-    """Keep the garbage collector from scanning the modules that the block imports.
-
-    In pykraft's own process, later collections skip them too.
-    """
-    gc.disable()
-    try:
-        yield
-    finally:
-        collector.freeze()
-        gc.enable()

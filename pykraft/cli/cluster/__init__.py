@@ -5,7 +5,6 @@ import logging
 import os
 import sys
 from contextlib import closing
-from importlib import import_module
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,7 +14,7 @@ from pykraft.cli.cluster.from_log import from_log_options, shape_of
 from pykraft.cli.controller import key_value
 from pykraft.cli.shared.argument_types import byte_count
 from pykraft.cli.shared.common import DONE, UsageError, host_port, json_option, set_up_logging
-from pykraft.server.event_loop import favour_event_loop, importing
+from pykraft.server.event_loop import favour_event_loop
 lazy from pykraft.cli.cluster.output import Output
 lazy from pykraft.cli.cluster.process import serve
 
@@ -203,8 +202,6 @@ def prepare(options: argparse.Namespace) -> None:
     if options.port is None:
         options.port = [0 if "listeners" in dict(options.override) else options.default_port]
     favour_event_loop()
-    with importing():
-        import_module("pykraft.cli.cluster.process")
     set_up_logging()
     if "PYKRAFT_LOG" not in os.environ:
         logging.getLogger("pykraft").setLevel(logging.WARNING)  # The controller's log would bury the addresses.

@@ -8,16 +8,16 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, nullcontext
 from functools import partial
-from importlib import import_module
 from pathlib import Path
 
 lazy import trio
 
 from pykraft.cli.shared.common import CANNOT_RUN, DONE, UsageError, host_port, set_up_logging
+from pykraft.common.imports import import_ahead
 from pykraft.common.user_files import read_text
 from pykraft.errors import is_expected, root_causes
 from pykraft.gate import KilledError
-from pykraft.server.event_loop import favour_event_loop, importing
+from pykraft.server.event_loop import favour_event_loop
 lazy from pykraft.cli.controller import settings as node_settings
 lazy from pykraft.cli.controller.quorum import quorum_of
 lazy from pykraft.cli.controller.settings import with_control_variables
@@ -216,9 +216,6 @@ def run(options: argparse.Namespace, configure: Configure | None = None) -> int:
     `configure` replaces the function that turns options and variables into the node's configuration.
     """
     favour_event_loop()
-    with importing():
-        import_module("pykraft.cli.controller.settings")
-        import_module("pykraft.server.node")  # Every run needs it; see `_serve`.
     set_up_logging()
     emit = EventWriter(sys.stdout.buffer)
     failed = False
@@ -248,7 +245,10 @@ async def _main(options: argparse.Namespace, configure: Configure, emit: Emit) -
 
 async def _serve(options: argparse.Namespace, config: ControllerConfig, settings: NodeSettings, emit: Emit) -> None:
     """Run the controller. Modules for faults, the journal and the UI are imported only if the options need them."""
-    if not (options.faults or options.journal or options.control or options.ui or options.controllers is not None):
+    is_plain = not (options.faults or options.journal or options.control or options.ui) and options.controllers is None
+    if config.zookeeper_connect:
+        import_ahead("pykraft.server", "pykraft.server.handlers", unneeded=[__name__] if is_plain else [])
+    if is_plain:
         await run_node(config, settings, emit)
         return
     with closing(JournalFile(options.journal, "controller")) if options.journal else nullcontext() as sink:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from pykraft.cli.migration.terminal import interruptible, say_with_time
 from pykraft.cli.shared.common import CANNOT_RUN, DONE, UsageError, in_trio, json_option
+from pykraft.common.imports import import_ahead
 from pykraft.toolkit.migration.orchestrator.agents import AgentsCluster, run_agent
 from pykraft.toolkit.migration.orchestrator.plans.plan import read_plan
 
@@ -34,6 +35,7 @@ async def _agent(options: argparse.Namespace) -> int:
     if options.node_id not in cluster.nodes:
         raise UsageError(f"{options.plan} has no node {options.node_id}: use an id from its hosts tables")
     node, reporter = cluster.nodes[options.node_id], _print_json if options.json else say_with_time
+    import_ahead()
     async with interruptible([node]) as received:
         await run_agent(cluster, node, reporter)
     if node.settings().is_due:

@@ -13,6 +13,7 @@ from pykraft.cli.shared.cluster_common import (
     zookeeper_option,
 )
 from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, client_security, in_trio, json_option
+from pykraft.common.imports import import_ahead
 from pykraft.core.image.model import ZkMigrationState
 from pykraft.toolkit.migration.finalize import (
     NOT_COMPARED_ID,
@@ -61,6 +62,7 @@ async def _finalize(options: argparse.Namespace) -> int:
     if options.delete_controller and options.zookeeper is None:
         raise UsageError("--delete-controller needs --zookeeper")
     check_security_files(options)
+    import_ahead()
     image, deleted = await image_reader(options)(), None
     comparison = await _compare(options) if image.zk_migration_state is ZkMigrationState.MIGRATION else Comparison()
     result = await finalize(image, options.data, comparison, Acceptances(options.accept), force=options.force)

@@ -13,6 +13,7 @@ import trio
 from pykraft.cli.migration.terminal import interruptible, say_with_time
 from pykraft.cli.shared.argument_types import seconds
 from pykraft.cli.shared.common import CANNOT_RUN, CHECK_FAILED, DONE, in_trio, json_option, say
+from pykraft.common.imports import import_ahead
 from pykraft.errors import is_expected, root_causes
 from pykraft.toolkit.migration.orchestrator.agents import AgentsCluster
 from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
@@ -108,6 +109,7 @@ async def _run(options: argparse.Namespace) -> int:
         if text := _dry_run_json(found) if options.json else str(found):
             print(text)
         return CHECK_FAILED if found.waiting_for else DONE
+    import_ahead()
     try:
         async with cluster.opened(), interruptible(cluster.nodes.values()):
             result = await migrate(

@@ -1,0 +1,57 @@
+"""Decides when a process of pykraft's own imports its modules. A user's process keeps its own import mode.
+
+Nearly all of a command's start is imports, so every import waits for its first use, also in the libraries. A process
+that changes a real cluster gives that up: if the package is upgraded while it runs, it must not mix two releases.
+"""
+
+import sys
+from collections.abc import Collection
+from contextlib import suppress
+from importlib import import_module
+from types import LazyImportType
+from typing import Final
+lazy import pkgutil
+lazy from importlib import metadata
+
+_INDEXES: Final = "pykraft", "pykraft.testing", "pykraft.cli.main"
+"""The modules whose lazy imports only offer other features."""
+
+
+def defer_all() -> None:
+    """Make all later imports of this process lazy."""
+    sys.set_lazy_imports("all")
+
+
+def skip_version_lookup() -> None:
+    """Import crc32c without the look-up of its own version, which loads `email` and `zipfile` and has no use here."""
+    if sys.get_lazy_imports() == "all":
+        look_up, metadata.version = metadata.version, lambda distribution_name: ""
+        try:
+            import_module("crc32c")
+        finally:
+            metadata.version = look_up
+
+
+def import_ahead(*packages: str, unneeded: Collection[str] = ()) -> None:
+    """Import all that this process has deferred, and the modules of the messages, the records and `packages`.
+
+    Those are imported by name. The lazy imports of the `unneeded` modules and of the standard library stay lazy.
+    """
+    if sys.get_lazy_imports() != "all":
+        return
+    for package in "pykraft.protocol.messages", "pykraft.protocol.records", *packages:
+        for each in pkgutil.iter_modules(import_module(package).__path__, f"{package}."):
+            import_module(each.name)
+    seen = {*_INDEXES, *unneeded}
+    while names := sys.modules.keys() - seen:
+        seen |= names
+        for name in names:
+            if name.partition(".")[0] not in sys.stdlib_module_names:
+                _resolve(sys.modules.get(name))
+
+
+def _resolve(module: object) -> None:
+    for value in [*getattr(module, "__dict__", {}).values()]:
+        if type(value) is LazyImportType:
+            with suppress(ImportError):  # An extra may be missing, which its first use reports.
+                value.resolve()
