@@ -5,7 +5,6 @@ Results with the same name are compared by their medians. Options that are not l
 """
 
 import argparse
-import compileall
 import json
 import math
 import os
@@ -21,6 +20,7 @@ from typing import Any, Final, NamedTuple
 from pykraft.lab import jars
 from tools.benchmarks.commits import unpack
 from tools.benchmarks.compare import progress, work_folder
+from tools.installation.bytecode import compile_all
 
 ROOT: Final = Path(__file__).parents[2]
 NOW: Final = "now"
@@ -76,7 +76,7 @@ def _spread(values: Sequence[float]) -> str:
 
 
 def _measure(tree: Path, benchmark: str, options: Sequence[str]) -> dict[str, float]:
-    compileall.compile_dir(tree / "pykraft", quiet=1)
+    compile_all(tree / "pykraft")
     command = [sys.executable, "-m", f"tools.benchmarks.{benchmark}", "--json", *ALONE[benchmark], *options]
     environment = os.environ | {"PYTHONPATH": str(tree), "PYKRAFT_JARS": str(jars.cache_folder())}
     done = subprocess.run(command, cwd=tree, env=environment, capture_output=True, text=True, check=False)

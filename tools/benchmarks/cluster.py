@@ -23,7 +23,6 @@ first message is acknowledged.
 """
 
 import argparse
-import compileall
 import json
 import os
 import shutil
@@ -42,7 +41,6 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-import pykraft
 from pykraft.core.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, new_cluster_id
@@ -65,6 +63,7 @@ from tools.benchmarks.log_sample import write_log
 from tools.benchmarks.log_week import CLUSTER as LARGE
 from tools.benchmarks.log_week import CLUSTER_ID
 from tools.benchmarks.start import resident_mb
+from tools.installation.bytecode import compile_all
 
 BROKER_IDS: Final = (1, 2, 3)
 CONTROLLER_ID: Final = 3000
@@ -347,7 +346,7 @@ def main() -> int:
     args = options.parse_args()
     if args.only == "kafka" and set(args.part or ()) - {*WITH_KAFKA}:
         options.error("--only kafka: only the parts kafka and coordinators measure Kafka")
-    compileall.compile_dir(Path(pykraft.__file__).parent, quiet=1)
+    compile_all()
     parts = args.part or (WITH_KAFKA if args.only == "kafka" else PARTS)
     return report("pykraft cluster", [each for name in parts for each in PARTS[name](args)], as_json=args.json)
 

@@ -5,7 +5,6 @@ The part `poll` runs `migration rollback --dry-run` on a cluster in dual write, 
 """
 
 import argparse
-import compileall
 import os
 import subprocess
 import sys
@@ -34,6 +33,7 @@ from tools.benchmarks.compare import CACHE, Figure, progress, report, work_folde
 from tools.benchmarks.large_cluster import LargeCluster, migrated
 from tools.benchmarks.large_listeners import Listeners
 from tools.benchmarks.large_tree import Size
+from tools.installation.bytecode import compile_all
 
 PARTS: Final = ("poll", "rehearsal")
 
@@ -174,7 +174,7 @@ def main() -> int:
     with work_folder() as directory:
         trees = {"pykraft": ROOT, "before": unpack(args.commit, directory, "pykraft")}
         for source in trees.values():
-            compileall.compile_dir(source / "pykraft", quiet=1)
+            compile_all(source / "pykraft")
         for part, measure in zip(PARTS, (_measure_poll, _measure_rehearsal), strict=True):
             if args.part in (None, part):
                 figures += measure(trees, size, args.runs)

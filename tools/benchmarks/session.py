@@ -5,11 +5,11 @@ so each behaves like the first session after an installation.
 """
 
 import argparse
-import compileall
 import sys
 import time
 
 from tools.benchmarks.compare import Figure, progress, report, work_folder
+from tools.installation.bytecode import compile_all
 from tools.installation.installed import install, run
 
 OPTIONS = {"pykraft": [], "plain": ["--assert=plain"]}
@@ -25,7 +25,7 @@ def main() -> int:
     with work_folder() as home, work_folder() as project:
         progress("building and installing the wheel")
         environment = install(home, "pytest") | {"PYTHONDONTWRITEBYTECODE": "1"}
-        compileall.compile_dir(next(home.glob("lib/*/site-packages/pykraft")), quiet=1)
+        compile_all(next(home.glob("lib/*/site-packages/pykraft")))
         (project / "test_one.py").write_text("def test_one(kraft_cluster): pass\n")
         for number in range(1, args.runs + 1):
             for name, options in OPTIONS.items():

@@ -4,16 +4,13 @@ Each controller is the only voter and starts on a new directory. Kafka's directo
 retries ApiVersions until it succeeds, and the time runs from process start to the last byte of that response. Memory is
 the VmRSS after the controller has been idle for a while.
 
-pykraft runs from compiled bytecode, as it does after a pip installation. A checkout also has bytecode after its first
-start, unless PYTHONDONTWRITEBYTECODE is set.
+pykraft and its libraries run from compiled bytecode, as they do after a pip installation.
 """
 
-import compileall
 import sys
 import time
 from pathlib import Path
 
-import pykraft
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.errors import LabError
@@ -22,6 +19,7 @@ from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestDat
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.transport import BlockingConnection
 from tools.benchmarks.compare import AS_INSTALLED, Figure, alternating_runs, parser, progress, report, work_folder
+from tools.installation.bytecode import compile_all
 
 RESPONSE_TIMEOUT_S = 60.0
 RETRY_INTERVAL_S = 0.002
@@ -69,7 +67,7 @@ def main() -> int:
     options.add_argument("--idle", type=float, default=4.0, metavar="S", help="seconds before memory is read (4)")
     args = options.parse_args()
     jars.ensure(args.kafka, progress)
-    compileall.compile_dir(Path(pykraft.__file__).parent, quiet=1)
+    compile_all()
     time_figure = Figure("start to first ApiVersions response", "s")
     memory_figure = Figure("resident memory", "MB", ratio_max=1 / 3)
     for run, impl in alternating_runs(args):
