@@ -103,9 +103,7 @@ def test_a_bad_frame_closes_only_its_connection(connect, caplog, data):
     assert "closes a connection" in caplog.text
 
 
-@pytest.mark.parametrize(
-    "unsupported", [Plain(106, "/", 1), kazoo.Create("/c", b"", OPEN_ACL_UNSAFE, 4), Plain(102, "token")], ids=repr
-)
+@pytest.mark.parametrize("unsupported", [kazoo.Create("/c", b"", OPEN_ACL_UNSAFE, 5), Plain(102, "token")], ids=repr)
 def test_what_is_not_simulated_is_refused_with_advice(connect, caplog, unsupported):
     client = connect()
     assert client.ask(unsupported)[0] == ZkCode.UNIMPLEMENTED
@@ -134,3 +132,41 @@ def test_the_response_to_a_multi_read_has_a_limit(listening, connect, monkeypatc
     assert client.ask(Plain(jute.MULTI_READ, once))[0] == ZkCode.OK
     client.send(encoded(1) + encoded(jute.MULTI_READ) + twice)
     assert client.receive() is None
+
+
+def test_the_port_refuses_connections_and_stays_reserved_while_zookeeper_is_down(listening, connect):
+    address = "127.0.0.1", listening.port
+    for _ in range(2):
+        listening.stop()
+        listening.stop()
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(address, WAIT_S)
+        listening.start()
+        listening.start()
+        assert is_alive(connect())
+
+
+def test_children_come_in_no_useful_order(listening, connect):
+    names = [f"lock-{number:010}" for number in range(12)]
+    for name in names:
+        listening.create(f"/locks/{name}")
+    found = connect().ask(kazoo.GetChildren("/locks", None))[1]
+    assert sorted(found) == names
+    assert (found[0] != names[0], found[-1] != names[-1]) == (True, True)
+
+
+def test_srvr_reports_the_tree_and_another_command_is_refused_by_name(listening, caplog):
+    def command(word):
+        with socket.create_connection(("127.0.0.1", listening.port), WAIT_S) as client, client.makefile() as response:
+            client.sendall(word)
+            return response.read()
+
+    found = dict(line.split(": ", 1) for line in command(b"srvr").splitlines())
+    tree = listening.tree
+    assert (found["Mode"], int(found["Node count"]), int(found["Zxid"], 16)) == (
+        "standalone",
+        len(tree.nodes),
+        tree.zxid,
+    )
+    assert command(b"mntr").startswith("mntr is not executed")
+    assert "the command mntr" in caplog.text

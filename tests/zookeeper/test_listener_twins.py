@@ -18,7 +18,7 @@ from .raw_client import CLOSE_SESSION, PING, SET_WATCHES, Plain, RawClient
 
 pytestmark = pytest.mark.kafka
 REQUESTS, REQUESTS_PER_TREE = 10_000, 100
-REMOVE_WATCHES, GET_ALL_CHILDREN_NUMBER = 18, 104
+REMOVE_WATCHES, GET_ALL_CHILDREN_NUMBER, SET_WATCHES2, ADD_WATCH = 18, 104, 105, 106
 """checkWatches is left out, because ZooKeeper 3.8.4 also finds the watches of other connections."""
 ANYONE = Id("world", "anyone")
 ACLS = [
@@ -34,6 +34,10 @@ ACLS = [
     [ACL(31, Id("unknown", "x"))],
     [],
 ]
+
+
+class CreateContainer(kazoo.Create2):
+    type = 19
 
 
 class MultiRead:
@@ -72,7 +76,9 @@ class Side:
             client.close()
             self.clients[1 - index].ask(request[1])
             self.connect(index, client)
-            request = Plain(SET_WATCHES, struct.pack("!q", client.zxid), *request[2:])
+            request = Plain(
+                SET_WATCHES2 if len(request) > 5 else SET_WATCHES, struct.pack("!q", client.zxid), *request[2:]
+            )
         result = self.clients[index].ask(request)
         if request.type == CLOSE_SESSION:
             client.close()
@@ -133,6 +139,9 @@ def generated(rng, root):
         lambda: Plain(REMOVE_WATCHES, path(), rng.randint(1, 3)): 3,
         lambda: Plain(GET_ALL_CHILDREN_NUMBER, path()): 1,
         lambda: ("reconnect", write(), paths(), paths(), paths()): 2,
+        lambda: ("reconnect", write(), *(paths() for _ in range(5))): 1,
+        lambda: Plain(ADD_WATCH, rng.choice((path(), path(), root)), rng.randrange(2)): 3,
+        lambda: CreateContainer(path(), data(), rng.choice(ACLS), 4): 2,
         lambda: Plain(CLOSE_SESSION): 1,
     }
     return rng.choices([*kinds], [*kinds.values()])[0]()

@@ -13,7 +13,7 @@ import trio
 from pykraft.common import real_time
 from pykraft.common.accept import serve_connections
 from pykraft.common.node_thread import NodeThread
-from pykraft.common.ports import open_listeners
+from pykraft.common.ports import HeldPort, open_listeners, unused_port
 from pykraft.zookeeper.fake.sessions import Connection, Sessions
 from pykraft.zookeeper.fake.tree import Tree
 from pykraft.zookeeper.fake.wire import INT
@@ -26,18 +26,18 @@ CONNECTIONS_MAX: Final = 1_000
 CONNECT_TIMEOUT_S: Final = 10.0
 """How long a new connection may take to ask for a session, and a closed one to take its last responses."""
 TICK_S: Final = 0.1
-_WORDS: Final = {
-    b"ruok": b"imok",
-    b"isro": b"rw",
-    b"envi": b"Environment:\nzookeeper.version=3.8.4-pykraft\n",
-}
-"""The responses to four-letter commands. Clients choose their requests by the version."""
+_VERSION: Final = "3.8.4-pykraft"
+_WORDS: Final = {b"ruok": "imok", b"isro": "rw", b"envi": f"Environment:\nzookeeper.version={_VERSION}\n"}
+"""The fixed responses to four-letter commands. Clients choose their requests by the version."""
+
+type _Wishes = trio.MemoryReceiveChannel[tuple[bool, Future[None]]]
+"""Whether to accept connections from now on, each with the future that reports the change."""
 
 
 class Listener:
     """Listens at `address` until `close`. Raises OSError.
 
-    Every use of `tree` holds `lock`. While `is_running` returns false, each connection is closed at once.
+    Every use of `tree` holds `lock`. While `is_running` returns false, no request is handled and no session expires.
     """
 
     def __init__(
@@ -49,13 +49,22 @@ class Listener:
     ) -> None:
         self._tree, self._lock, self._is_running = tree, lock, is_running
         self._sessions, self._connections = Sessions(tree, new_id), 0
-        self._scope, started = trio.CancelScope(), Future[tuple[int, trio.lowlevel.TrioToken]]()
-        self._thread = NodeThread("zookeeper", partial(trio.run, self._run, started))
+        self._received = self._sent = 0
+        self._held = HeldPort(HOST, unused_port(HOST))
+        self.address = f"{HOST}:{self._held.port}"
+        self._wishes, wishes = trio.open_memory_channel[tuple[bool, Future[None]]](math.inf)
+        self._scope, started = trio.CancelScope(), Future[trio.lowlevel.TrioToken]()
+        self._thread = NodeThread("zookeeper", partial(trio.run, self._run, started, wishes))
         self._thread.start()
-        port, self._token = started.result()
-        self.address = f"{HOST}:{port}"
+        self._token = started.result()
+        self.accept(is_running())
         with lock:
             tree.on_commit.append(self._sessions.notify)
+
+    def accept(self, is_wanted: bool) -> None:
+        """Begin to accept connections, or to refuse them while the port stays reserved. Raises OSError."""
+        self._token.run_sync_soon(self._wishes.send_nowait, (is_wanted, done := Future[None]()))
+        done.result()
 
     def disconnect(self, *, expire_sessions: bool = False) -> None:
         """Close the connection of every session, and with `expire_sessions` end the session too."""
@@ -68,24 +77,35 @@ class Listener:
         """End all sessions, and free the port."""
         self._token.run_sync_soon(self._scope.cancel)
         self._thread.join()
+        self._held.close()
         self.disconnect(expire_sessions=True)
         with self._lock:
             self._tree.on_commit.remove(self._sessions.notify)
 
-    async def _run(self, started: Future[tuple[int, trio.lowlevel.TrioToken]]) -> None:
-        try:
-            listeners = await open_listeners(HOST, 0)
-        except OSError as error:
-            started.set_exception(error)
-            return
-        started.set_result((listeners[0].socket.getsockname()[1], trio.lowlevel.current_trio_token()))
+    async def _run(self, started: Future[trio.lowlevel.TrioToken], wishes: _Wishes) -> None:
+        started.set_result(trio.lowlevel.current_trio_token())
         with self._scope:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(serve_connections, self._serve, listeners)
+                nursery.start_soon(self._accept_on_demand, wishes)
                 while True:
                     await trio.sleep(TICK_S)
                     with self._lock:
                         (self._sessions.expire if self._is_running() else self._sessions.suspend)(real_time.monotonic())
+
+    async def _accept_on_demand(self, wishes: _Wishes) -> None:
+        async for is_wanted, done in wishes:
+            try:
+                if is_wanted:
+                    listeners = await open_listeners(HOST, self._held.port)
+                    async with trio.open_nursery() as nursery:
+                        nursery.start_soon(serve_connections, self._serve, listeners)
+                        while is_wanted:
+                            done.set_result(None)
+                            is_wanted, done = await wishes.receive()
+                        nursery.cancel_scope.cancel()
+                done.set_result(None)
+            except OSError as error:
+                done.set_exception(error)
 
     async def _serve(self, stream: trio.SocketStream) -> None:
         has_news, has_sent = trio.lowlevel.ParkingLot(), trio.lowlevel.ParkingLot()
@@ -124,6 +144,7 @@ class Listener:
                 with self._lock:
                     output, connection.output, is_closed = connection.output, [], connection.is_closed
                 if output:
+                    self._sent += len(output)
                     has_sent.unpark()
                     await stream.send_all(b"".join(output))
                 elif is_closed:
@@ -144,8 +165,8 @@ class Listener:
         try:
             async for data in stream:
                 received += data
-                if connection.session is None and (words := _WORDS.get(bytes(received[:4]))) and self._is_running():
-                    connection.output.append(words)
+                if connection.session is None and len(word := bytes(received[:4])) == 4 and word.isalpha():
+                    connection.output.append(self._response_to(word).encode())
                     break
                 while (frame := _take_frame(received)) is not None and self._handle(connection, frame):
                     scope.deadline = math.inf
@@ -161,11 +182,25 @@ class Listener:
         with self._lock:
             self._sessions.close(connection)
 
+    def _response_to(self, word: bytes) -> str:
+        """Respond to a four-letter command. No frame is so long that its length could read as letters."""
+        if word == b"srvr":
+            with self._lock:
+                return (
+                    f"Zookeeper version: {_VERSION}, built on 2024-02-12 22:16 UTC\nLatency min/avg/max: 0/0.0/0\n"
+                    f"Received: {self._received}\nSent: {self._sent}\nConnections: {self._connections}\n"
+                    f"Outstanding: 0\nZxid: {self._tree.zxid:#x}\nMode: standalone\nNode count: {len(self._tree.nodes)}\n"
+                )
+        if word not in _WORDS:
+            log.warning("The in-memory ZooKeeper does not implement the command %s.", word.decode())
+        return _WORDS.get(word, f"{word.decode()} is not executed because it is not in the whitelist.\n")
+
     def _handle(self, connection: Connection, frame: bytes) -> bool:
         """Handle a frame, and return whether the connection stays open."""
         with self._lock:
             if connection.is_closed or not self._is_running():
                 return False
+            self._received += 1
             self._sessions.receive(connection, frame, real_time.monotonic())
             return not connection.is_closed
 

@@ -11,12 +11,13 @@ from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Network
 from typing import Final
+from zlib import crc32
 
 from pykraft.zookeeper.acls import PERM_ADMIN, PERM_READ, ZkAcl, ZkAcls
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.fake import wire
 from pykraft.zookeeper.fake.tree import Event, Tree, Znode, is_allowed
-from pykraft.zookeeper.fake.watches import Kind, Watches
+from pykraft.zookeeper.fake.watches import Kind, Mode, Watches
 from pykraft.zookeeper.fake.wire import INT, MULTI_END, MULTI_HEADER, REPLY_HEADER, OpCode, Request
 from pykraft.zookeeper.jute import EPHEMERAL_FLAG, ERROR, SEQUENTIAL_FLAG
 from pykraft.zookeeper.port import Check, Create, Delete, Op, OpResult, SetData, failed_index
@@ -27,7 +28,9 @@ LOGINS_MAX: Final = 100
 MULTI_READ_BYTES_MAX: Final = 64 * 2**20
 _EVENT_HEADER: Final = REPLY_HEADER.pack(-1, -1, ZkCode.OK)
 _SYNC_CONNECTED: Final = 3
-_CONTAINER_AND_TTL_FLAGS: Final = 4, 5, 6
+_CONTAINER_FLAG: Final = 4
+_TTL_FLAGS: Final = 5, 6
+_WITH_STAT: Final = OpCode.CREATE2, OpCode.CREATE_CONTAINER
 
 
 class _RefusedError(Exception):
@@ -91,7 +94,9 @@ class Requests:
 
     def get_children(self, request: Request, *, with_stat: bool = False) -> bytes:
         node = self._watched(request, Kind.CHILDREN)
-        return wire.strings(node.children) + (wire.stat(node) if with_stat else b"")
+        # ZooKeeper keeps a hash set, so a client that relies on an order has to fail here too.
+        names = sorted(node.children, key=lambda name: crc32(name.encode()))
+        return wire.strings(names) + (wire.stat(node) if with_stat else b"")
 
     def get_acl(self, request: Request) -> bytes:
         node = self._readable(request.string(), PERM_READ | PERM_ADMIN)
@@ -128,7 +133,7 @@ class Requests:
         results, bodies = self._commit([_operation(code, request)])
         if results[0].code is not ZkCode.OK:
             raise _RefusedError(results[0].code)
-        return bodies[0] + (wire.stat(self._tree.nodes[results[0].path or ""]) if code is OpCode.CREATE2 else b"")
+        return bodies[0] + (wire.stat(self._tree.nodes[results[0].path or ""]) if code in _WITH_STAT else b"")
 
     def multi(self, request: Request) -> bytes:
         ops = [_operation(code, request) for code in request.operations()]
@@ -171,10 +176,18 @@ class Requests:
     def set_watches(self, request: Request, *, has_persistent: bool = False) -> bytes:
         (seen_zxid,), paths = request.numbers("q"), partial(request.vector, request.string)
         data, absent, children = paths(), paths(), paths()
-        if has_persistent and paths() + paths():
-            _unimplemented("a persistent watch")
         self._send_events(self._watches.restore(self._tree, seen_zxid, data, absent, children))
+        for mode in (Mode.PERSISTENT, Mode.RECURSIVE) if has_persistent else ():
+            for path in paths():
+                self._watches.add(path, Kind.DATA | Kind.CHILDREN, mode)
         return b""
+
+    def add_watch(self, request: Request) -> bytes:
+        path, mode = request.string(), request.integer()
+        if mode not in (Mode.PERSISTENT, Mode.RECURSIVE):
+            raise _RefusedError(ZkCode.BAD_ARGUMENTS)
+        self._watches.add(path, Kind.DATA | Kind.CHILDREN, Mode(mode))
+        return INT.pack(ZkCode.OK)
 
     def check_watches(self, request: Request, *, removes: bool = False) -> bytes:
         path, kinds = request.string(), Kind(request.integer() & 3)
@@ -196,13 +209,14 @@ _HANDLERS: Final[Mapping[OpCode, Callable[[Requests, Request], bytes]]] = {
     OpCode.MULTI_READ: Requests.multi_read,
     OpCode.GET_EPHEMERALS: Requests.get_ephemerals,
     OpCode.GET_ALL_CHILDREN_NUMBER: Requests.count_descendants,
-    **{code: partial(Requests.write, code=code) for code in (*_CODES.values(), OpCode.CREATE2)},
+    **{code: partial(Requests.write, code=code) for code in (*_CODES.values(), *_WITH_STAT)},
     OpCode.MULTI: Requests.multi,
     OpCode.SET_ACL: Requests.set_acl,
     OpCode.AUTH: Requests.log_in,
     OpCode.WHO_AM_I: Requests.who_am_i,
     OpCode.SET_WATCHES: Requests.set_watches,
     OpCode.SET_WATCHES2: partial(Requests.set_watches, has_persistent=True),
+    OpCode.ADD_WATCH: Requests.add_watch,
     OpCode.CHECK_WATCHES: Requests.check_watches,
     OpCode.REMOVE_WATCHES: partial(Requests.check_watches, removes=True),
 }
@@ -218,8 +232,10 @@ def _operation(code: OpCode, request: Request) -> Op:
     match code:
         case OpCode.CREATE | OpCode.CREATE2 | OpCode.CREATE_CONTAINER | OpCode.CREATE_TTL:
             data, acls, flags = request.buffer(), _valid(request.acls()), request.integer()
-            if flags in _CONTAINER_AND_TTL_FLAGS:
-                _unimplemented("container and TTL znodes")
+            if flags in _TTL_FLAGS:
+                _unimplemented("TTL znodes")
+            if flags == _CONTAINER_FLAG:  # ZooKeeper promises no time at which it deletes an empty container.
+                flags = 0
             if flags & ~(EPHEMERAL_FLAG | SEQUENTIAL_FLAG):
                 raise _RefusedError(ZkCode.BAD_ARGUMENTS)
             return Create(path, data, bool(flags & EPHEMERAL_FLAG), bool(flags & SEQUENTIAL_FLAG), acls)

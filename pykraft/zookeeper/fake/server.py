@@ -244,6 +244,7 @@ class FakeZooKeeper:
         self.running = False
         if self._listener is not None:
             self._listener.disconnect()
+            self._listener.accept(False)
         for port in self._ports.copy():
             port.session.update(SessionState.SUSPENDED)
 
@@ -252,6 +253,8 @@ class FakeZooKeeper:
         if self._listener is not None and expire_sessions:
             self._listener.disconnect(expire_sessions=True)
         self.running = True
+        if self._listener is not None:
+            self._listener.accept(True)
         for port in self._ports.copy():
             if expire_sessions:
                 self.expire(port)
