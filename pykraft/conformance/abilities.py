@@ -29,13 +29,13 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
     "serve snapshots": ("C-SNP-05", _cases("C-SNP", 1, 7, 8, 9)),
     "register a broker": (
         "C-REG-01 C-REG-16 C-REG-20",
-        _cases("C-REG", 2, 3, 6, 7, 10, 12, 13, 14, 17, 19) + _generated(101, 111, 121) + "C-TIM-01",
+        _cases("C-REG", 2, 3, 6, 7, 10, 12, 13, 14, 17, 19, 21) + _generated(101, 111, 121) + "C-TIM-01",
     ),
     "unfence a broker": ("C-HB-05 C-HB-08", _cases("C-HB", 1, 2, 3, 4) + _generated(131)),
     "fence a broker": ("C-HB-07 C-TIM-07", _generated(141) + "C-TIM-02"),
     "create a topic": (
         "C-TOP-01 C-TOP-10 C-TOP-16 C-LOG-07",
-        _cases("C-TOP", 3, 4, 5, 6, 8, 9, 11, 17, 20) + _generated(281),
+        _cases("C-TOP", 3, 4, 5, 6, 8, 9, 11, 17, 20, 24) + _generated(281),
     ),
     "delete a topic": ("C-TOP-13 C-TOP-18", _generated(301)),
     "handle forwarded requests": ("C-ENV-01 C-ENV-06", "C-FOL-06"),

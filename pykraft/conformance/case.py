@@ -16,6 +16,7 @@ from pykraft.conformance.needs import Need, parse_needs
 from pykraft.conformance.rows import Above, Comparison, OneOf, compared, matches, path_of, rows_of
 from pykraft.core.controller.releases import Release
 from pykraft.errors import PykraftError, is_expected, root_causes
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
 
@@ -58,6 +59,18 @@ class Option(StrEnum):
         return self in (Option.ZOOKEEPER, Option.RESTART_COMMAND)
 
 
+type Witness = Callable[[Sequence[Comparison]], Sequence[str]]
+"""Names the APIs and records that can be at fault for comparisons that have just failed."""
+_witness: Final = ContextVar[Witness]("witness", default=lambda _: ())
+
+
+@contextmanager
+def witnessed_by(witness: Witness) -> Iterator[None]:
+    """Let `witness` name the suspects of each failure in the block."""
+    with _witness.set(witness):
+        yield
+
+
 class FailedError(PykraftError):
     """The target did not do what the case expects.
 
@@ -82,6 +95,8 @@ class FailedError(PykraftError):
         self.field = field
         self.cause = cause
         self.missing = missing
+        self.suspects = _witness.get()(self.rows)
+        """The names of the APIs and records that can be at fault."""
         self.step: str | None = None
         """The step of the set-up that failed, or None if the case's own check failed."""
         self.circumstances: str | None = None
@@ -337,6 +352,17 @@ def expect(response: AnyStruct, **wanted: object) -> None:
     actual = {name: getattr(response, name) for name in wanted}
     if not all(matches(value, actual[name]) for name, value in wanted.items()):
         raise fields_differ(type(response), wanted, actual)
+
+
+def expect_success(response: AnyStruct) -> None:
+    """Check that a response has no error, at any level. This is for a request that prepares a case."""
+    for each in layout(type(response)):
+        value = getattr(response, each.attr)
+        if each.attr == "error_code":
+            expect(response, error_code=ErrorCode.NONE)
+        elif each.struct is not None and value is not None:
+            for entry in value if each.is_array else [value]:
+                expect_success(entry)
 
 
 def fields_differ(struct: Any, wanted: Mapping[str, object], found: Mapping[str, object]) -> FailedError:

@@ -1,15 +1,16 @@
 """Groups the cases that did not pass by their cause, so that a report names a few things to fix.
 
-Cases share a cause if the same acknowledged change is missing from the log, or if they fail at the same step of their
-set-up.
+Cases share a cause if the same acknowledged change is missing from the log, if they fail at the same step of their
+set-up, or if the same API or record can be at fault for them.
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pykraft.common.wording import and_more
-from pykraft.conformance.report import START, Cause, CauseKind, Report, Result, Verdict, differences
+from pykraft.conformance.report import INSTRUMENTS, START, Cause, CauseKind, Report, Result, Verdict, differences
 
 WRONG: Final = "Wrong behaviour"
 MISSING: Final = "Missing APIs"
@@ -27,23 +28,39 @@ _NO_ERROR: Final = "0 NONE"
 def causes(results: Sequence[Result]) -> list[Cause]:
     """Return the causes of failures, warnings and blocked cases, those that affect the most cases first.
 
-    A broker's failed start precedes all others. A case that lacks several APIs is listed under each. Cases
-    that are marked as known failures are left out.
+    A broken instrument and a broker's failed start precede all others. A case that lacks several APIs is listed under
+    each. Cases that are marked as known failures are left out.
     """
     found: dict[tuple[CauseKind, str], list[Result]] = {}
+    blamed = _blamed(results)
     for result in results:
-        for key in _keys(result):
+        for key in [(CauseKind.DIFFERENCE, blamed[result.id])] if result.id in blamed else _keys(result):
             found.setdefault(key, []).append(result)
     titled = [
         Cause(kind, _shared_title(kind, key, cases), [each.id for each in cases])
         for (kind, key), cases in found.items()
     ]
     rank = {each.id: _WITH_CAUSE.index(each.verdict) for each in results if each.verdict in _WITH_CAUSE}
-    of_start = {each.cause for each in results if each.step == START}
+    of_start = {each.cause for each in results if each.step in (START, INSTRUMENTS)}
     return sorted(
         titled,
         key=lambda cause: (cause.title not in of_start, -len(cause.cases), min(map(rank.__getitem__, cause.cases))),
     )
+
+
+def _blamed(results: Sequence[Result]) -> dict[str, str]:
+    """Choose one of each failure's suspects, by the case's id. The one that explains the most failures goes first."""
+    left = {
+        each.id: each.suspects
+        for each in results
+        if each.suspects and each.verdict in _FAILED and each.cause is None and not each.missing
+    }
+    blamed: dict[str, str] = {}
+    while left:
+        ((suspect, _),) = Counter(name for names in left.values() for name in names).most_common(1)
+        blamed |= {id_: suspect for id_, names in left.items() if suspect in names}
+        left = {id_: names for id_, names in left.items() if id_ not in blamed}
+    return blamed
 
 
 def by_urgency(found: Sequence[Cause], results: Sequence[Result]) -> dict[str, list[Cause]]:
@@ -91,9 +108,15 @@ def _missing_title(api: str) -> str:
 def _shared_title(kind: CauseKind, key: str, cases: Sequence[Result]) -> str:
     if kind is not CauseKind.DIFFERENCE:
         return key
-    if len(cases) == 1:
-        return _title(cases[0])
-    return _with_shared_numbers([_symptom(each) or "" for each in cases]) or key
+    shared = _with_shared_numbers([_symptom(each) or "" for each in cases]) if len(cases) > 1 else _title(cases[0])
+    suspects = [name for name in cases[0].suspects or () if all(name in (each.suspects or ()) for each in cases)]
+    if not suspects:
+        return shared or key
+    example = min(cases, key=lambda each: _FAILED.index(each.verdict))
+    title = shared or f"as in {_title(example)}"
+    if len(suspects) == 1 and shared and f"{suspects[0]}Response" in shared:
+        return shared
+    return f"{' or '.join(suspects)} is wrong{': ' if shared else ', '}{title}"
 
 
 def _with_shared_numbers(texts: Sequence[str]) -> str | None:

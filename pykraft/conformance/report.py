@@ -24,7 +24,7 @@ from pykraft.journal.secrets import blank_response
 from pykraft.protocol.errors import ProtocolError
 from pykraft.transport import KafkaRequest
 
-SUITE: Final = "11"
+SUITE: Final = "12"
 """The version of the cases. It changes when a case checks something else than before."""
 FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
@@ -35,6 +35,8 @@ CONNECT: Final = "connect"
 """The key under which `Result.stops` lists the client libraries that cannot connect at all."""
 START: Final = "taking the broker through its start"
 """The `step` of the cases that a broker's failed start has failed or blocked."""
+INSTRUMENTS: Final = "checking the suite's instruments"
+"""The `step` of the cases that have failed with an API or record that the check before the first case found broken."""
 INTERRUPTION: Final = "RUN-INTERRUPTED"
 """The id of the result, with the verdict `error`, that ends the report of an interrupted run."""
 RUN_GROUP: Final = {"RUN": "the run itself"}
@@ -103,6 +105,8 @@ class Result(msgspec.Struct):
     """The time of the last frame before the check failed. Later frames belong to the clean-up."""
     wire_is_cut: bool | msgspec.UnsetType = msgspec.UNSET
     """True if `wire` has only the first 64 KiB of the case's traffic."""
+    suspects: list[str] | msgspec.UnsetType = msgspec.UNSET
+    """For a controller, the names of the APIs and records that can be at fault for the failure."""
     passed_but_listed: bool | msgspec.UnsetType = msgspec.UNSET
     """True if the case has passed, and is a failure or a warning only because the known failures still list it."""
     sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
@@ -196,7 +200,7 @@ class Report(msgspec.Struct):
     format: int = FORMAT
     abilities: list[Ability] = []
     causes: list[Cause] = []
-    """The causes of failures, starting with the one that affects the most cases.
+    """The causes of failures, starting with a broken instrument or start, and then by their number of cases.
 
     This field and `abilities` are computed from `cases`, and may be absent from a stored report.
     """

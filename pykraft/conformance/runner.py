@@ -27,7 +27,7 @@ from pykraft.conformance.case import (
     decisive,
 )
 from pykraft.conformance.known import KnownFailures
-from pykraft.conformance.report import START, Result, Verdict, applicable, outcome, result, with_wire
+from pykraft.conformance.report import INSTRUMENTS, START, Result, Verdict, applicable, outcome, result, with_wire
 from pykraft.conformance.rows import plain
 from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.wire import EarlierFailedError, Sent
@@ -78,6 +78,10 @@ class Target(Protocol):
 
     def require_apis(self, case: Case[Any]) -> None:
         """Raise SkippedError if the target is known to lack a need of the case, or FailedError if it fails at one."""
+        ...
+
+    def avoid(self, cause: str) -> None:
+        """Stop relying on the broken instrument that has this cause, because it has failed the run."""
         ...
 
     async def prepare(self, cases: Sequence[Case[Any]]) -> None:
@@ -275,6 +279,8 @@ async def _run_groups[T: Target](
                 found.cause = unreachable = f"{UNREACHABLE} since {_last_cases(results)}"
             else:  # No list excuses the loss of the target, which keeps all later cases from running.
                 known.apply(found, strict=selection.strict)
+            if (found.step, found.verdict) == (INSTRUMENTS, Verdict.FAIL) and found.cause is not None:
+                target.avoid(found.cause)
             if (ended := target.take_exit()) is not None:
                 loss = f"target ended by itself during or before {_last_cases(results)}"
                 watcher.exited(f"The {loss}: {ended}")
@@ -378,6 +384,8 @@ def _verdict_of_error(error: BaseException) -> tuple[Verdict, dict[str, Any]]:
     match error:
         case FailedError():
             values = {"expected": plain(error.expected), "got": plain(error.got), "rows": error.rows}
+            if error.suspects:
+                values["suspects"] = list(error.suspects)
             if error.circumstances is not None:
                 values["reason"] = error.circumstances
             return Verdict.FAIL, {**values, "step": error.step, "cause": error.cause, "missing": list(error.missing)}

@@ -2,7 +2,7 @@
 
 import shlex
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import redirect_stdout
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -16,7 +16,7 @@ from pykraft.common.path_checks import exists
 from pykraft.common.written_files import write_whole
 from pykraft.conformance import runner
 from pykraft.conformance.abilities import abilities
-from pykraft.conformance.case import Group, Option
+from pykraft.conformance.case import Case, Group, Option
 from pykraft.conformance.causes import causes
 from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.known import KnownFailures
@@ -90,11 +90,17 @@ class Output:
 
 
 async def run_suite[T: runner.Target](
-    groups: Sequence[Group[T]], target: T, selection: Selection, output: Output, target_arguments: Sequence[str]
+    groups: Sequence[Group[T]],
+    target: T,
+    selection: Selection,
+    output: Output,
+    target_arguments: Sequence[str],
+    examine: Callable[[T, Sequence[Case[T]]], Awaitable[Sequence[str]]] | None = None,
 ) -> int:
     """Run the selected cases, print the results, and return the exit code.
 
-    `target_arguments` are the command-line arguments that identify the target.
+    `target_arguments` are the command-line arguments that identify the target. `examine` checks the target before
+    the cases that will run, and returns notes for the report.
 
     Raises SelectionError if the selection is invalid, or if all cases of the run or of one --case were skipped. Raises
     SkippedError if the target is unsuitable, and OSError if a file cannot be written. Also raises UserFileError and
@@ -107,10 +113,12 @@ async def run_suite[T: runner.Target](
         selection.require(groups, known.listed)
     selected = [case for group in groups for case in group if selection.includes(case)]
     began_ms, begun_s = real_time.time_ms(), trio.current_time()
-    await target.prepare([case for case in selected if selection.missing(case, target.release) is None])
+    runnable = [case for case in selected if selection.missing(case, target.release) is None]
+    await target.prepare(runnable)
     facts = await target.facts()
     known = known or KnownFailures.of_kafka(facts)
     await require_target(groups, target, selection)
+    notes = await examine(target, runnable) if examine else ()
 
     def command(selection: Selection, *more: str) -> str:
         return shlex.join(["pykraft", "conformance", facts.kind, *selection.arguments(), *more, *target_arguments])
@@ -121,6 +129,7 @@ async def run_suite[T: runner.Target](
         return command(replace(selection, run=[case_id]), "-v") + (f"  # needs {needs}" if needs else "")
 
     progress = Progress(output.status, len(selected))
+    progress.notes += notes
     results, titles = progress.results, {group.id: group.title for group in groups}
     try:
         await run(groups, target, selection, known, progress)

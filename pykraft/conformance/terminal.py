@@ -19,6 +19,7 @@ from pykraft.conformance.causes import MISSING, OUTDATED, WARNINGS, WRONG, advic
 from pykraft.conformance.report import (
     CONNECT,
     INCONCLUSIVE,
+    INSTRUMENTS,
     INTERRUPTION,
     START,
     Cause,
@@ -154,7 +155,7 @@ class Progress(Watcher):
         self.results.append(result)
         self._running = None
         if result.verdict in (Verdict.FAIL, Verdict.ERROR):
-            found = result.cause if result.step == START else outcome(result)
+            found = result.cause if result.step in (START, INSTRUMENTS) else outcome(result)
             word = _SHOWN[result.verdict][0].removesuffix("s")
             self._status.say(f"{result.id} {word}: {shortened(found or '', FAILURE_LINE_MAX)}")
 
@@ -331,9 +332,9 @@ def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> 
         yield from ([(line, "title")] for line in _wrapped([alike.title for alike in causes]))
         if cause.cases != [each.id for each in failed[:1]]:
             yield from ([(f"  {line}", "quiet")] for line in _wrapped(cause.cases))
-        is_alike = cause.kind is CauseKind.FAULT or all(each.step for each in failed)
         for number, result in enumerate(failed):
-            if number and is_alike and not verbose:
+            repeats_step = result.step and any(each.step == result.step for each in failed[:number])
+            if number and (cause.kind is CauseKind.FAULT or repeats_step) and not verbose:
                 del left[result.id]
             else:
                 yield from in_full(result)

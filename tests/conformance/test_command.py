@@ -40,9 +40,9 @@ def test_the_command_exits_0_for_a_pass_1_for_a_failure_and_2_for_an_error(
 ) -> None:
     command_line = "controller", "--bootstrap-controller", controller.address, "--case"
     assert conformance(*command_line, "C-REG") == 0
-    rule = controller.on("BrokerRegistration", nth=2, change=accept)
+    rule = controller.on("BrokerRegistration", times=None, change=accept)
     assert conformance(*command_line, "C-REG-07") == 1
-    assert rule.applied == 1
+    rule.remove()
     assert conformance(*command_line, "C-RGE-07") == 2
     assert "did you mean C-REG-07?" in capsys.readouterr().err
     assert conformance("controller", "--bootstrap-controller", "127.0.0.1:1") == 2

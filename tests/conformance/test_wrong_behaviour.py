@@ -93,7 +93,7 @@ def is_election(record):
 @pytest.mark.parametrize(
     ("is_lost", "cause", "cases"),
     [
-        (lambda each: isinstance(each, RegisterBrokerRecord), effects.NOT_REGISTERED, "C-REG-16 C-REG-17 C-HB-07"),
+        (lambda each: isinstance(each, RegisterBrokerRecord), effects.NOT_REGISTERED, "C-REG-16 C-REG-17 C-HB-09"),
         (lambda each: is_fencing(each, -1), effects.NOT_UNFENCED, "C-HB-07"),
         (lambda each: isinstance(each, TopicRecord), effects.NOT_CREATED, "C-TOP-01 C-HB-09 C-ISR-11"),
         (lambda each: isinstance(each, PartitionChangeRecord), effects.NO_ISR_CHANGE, "C-ISR-11 C-ISR-17"),

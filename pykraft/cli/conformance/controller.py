@@ -20,6 +20,7 @@ from pykraft.cli.shared.cluster_common import addresses
 from pykraft.cli.shared.common import client_security, command_config_option
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.histories.cases import FAILOVER_CASE
+from pykraft.conformance.controller.instruments import examine
 from pykraft.conformance.controller.target import (
     HISTORY_SEED,
     QUIET_PERIOD_S,
@@ -55,6 +56,12 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         metavar="HOST:PORT,…",
         help="a broker of the cluster: topics are created through it, and it gets the admin requests that the"
         " controller's listener does not offer",
+    )
+    option(
+        "--allow-brokers",
+        action="store_true",
+        help="run although the cluster has running brokers, which --bootstrap-server also allows; a partition that"
+        " another client creates during the run may then never get a leader",
     )
     command_config_option(parser)
     option("--cluster-id", metavar="ID", help="the cluster id; needed before 3.7, where controllers do not report it")
@@ -97,6 +104,7 @@ async def _test_controller(options: argparse.Namespace, results: Output) -> int:
     settings = Settings(
         options.bootstrap_controller,
         brokers=options.bootstrap_server or (),
+        allows_brokers=options.allow_brokers,
         cluster_id=options.cluster_id,
         release=selected.release,
         timeout_s=options.timeout,
@@ -122,5 +130,5 @@ async def _test_controller(options: argparse.Namespace, results: Output) -> int:
         "--seed",
     )
     waits = {"--timeout": RESPONSE_TIMEOUT_S, "--quiet-period": QUIET_PERIOD_S, "--session-timeout": SESSION_S}
-    arguments = [*given(options, *flags), *changed(options, waits)]
-    return await run_suite(groups(), await Controller.find(settings), selected, results, arguments)
+    arguments = [*given(options, *flags), *changed(options, waits), *["--allow-brokers"] * options.allow_brokers]
+    return await run_suite(groups(), await Controller.find(settings), selected, results, arguments, examine)

@@ -177,6 +177,9 @@ class Broker:
             broker.starts.failed = failed
             yield broker
 
+    def avoid(self, cause: str) -> None:
+        """Do nothing, because the suite observes a broker with its own controller, and checks only its start."""
+
     async def prepare(self, cases: Sequence[Case[Any]]) -> None:
         """Take the broker through its start without a fault, as far as the cases need.
 

@@ -1,7 +1,8 @@
 """The test cases for controllers, one module for each group.
 
-A group's module is named after its subject, such as `registration`, `heartbeats`, `topics` or `elections`. A case takes
-this way:
+A group's module is named after its subject, such as `registration`, `heartbeats`, `topics` or `elections`. Before the
+first case, `instruments` checks the APIs and records on which the cases rely, and `other_brokers` that nobody else uses
+the cluster. A case takes this way:
 
 1. `pykraft.conformance.runner` calls it with the controller of `target`, whose leader `discovery` has found. `rounds`
    repeats a MUST case with more data and older API versions.
@@ -9,7 +10,7 @@ this way:
    `renewals` keeps the brokers' sessions alive meanwhile.
 3. The case checks the responses, and the image that `metadata_log` builds from the target's log.
 4. After a failure, `effects` looks for an acknowledged change that the log lacks, and `silence` for an API that never
-   responds. The report groups the cases by such causes.
+   responds. `suspects` names the APIs and records that can be at fault. The report groups the cases by such causes.
 
 Two groups work differently. `histories` generates requests, and judges each step on the target's own log, so that no
 second cluster is needed. The cases of `migration` are the steps of one migration from ZooKeeper.

@@ -14,6 +14,7 @@ from pykraft.conformance.case import (
     expect_errors,
     expect_rejection,
     expect_rejections,
+    expect_success,
     if_possible,
     on,
     one_of,
@@ -272,7 +273,7 @@ async def _expect_ineligible(partition: Partition, ineligible: Broker, follower:
 async def fenced_member(controller: Controller) -> None:
     leader, follower, fenced, lagging = await controller.brokers(live=2, fenced=2)
     if controller.is_varied:
-        await fenced.heartbeat()
+        expect_success(await fenced.heartbeat())
     partition = await new_partition(controller, leader, follower, fenced, lagging)
     if controller.is_varied:
         with setting_up("fencing a broker"):

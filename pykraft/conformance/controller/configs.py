@@ -111,7 +111,7 @@ async def configs(controller: Controller, topic: str) -> Mapping[str, str]:
     return (await controller.image()).topic_configs(topic)
 
 
-async def edit_configs(
+async def edit_errors(
     controller: Controller, resources: Sequence[ConfigResource], *edits: Edit, validate_only: bool = False
 ) -> dict[str, int]:
     """Make the same changes to each resource in one request, and return the error codes by name. Raises FailedError."""
@@ -120,6 +120,13 @@ async def edit_configs(
     codes = {result.resource_name: result.error_code for result in response.responses}
     expect_equal("resources in the response", {resource.name for resource in resources}, set(codes))
     return codes
+
+
+async def edit_configs(
+    controller: Controller, resources: Sequence[ConfigResource], *edits: Edit, validate_only: bool = False
+) -> None:
+    """Make the same changes to each resource in one request. Raises FailedError if one is rejected."""
+    expect_all(await edit_errors(controller, resources, *edits, validate_only=validate_only), ErrorCode.NONE)
 
 
 async def replace_configs(
@@ -206,7 +213,7 @@ async def altered(controller: Controller) -> None:
     ]
     values: dict[str, str | None] = dict(at_creation)
     for edits in changes:
-        expect_all(await edit_configs(controller, topics, *(edit[:3] for edit in edits)), ErrorCode.NONE)
+        await edit_configs(controller, topics, *(edit[:3] for edit in edits))
         values |= {key: result for key, _, _, result in edits}
         for topic in topics:
             expect_equal("topic config", _as_lists(values), _as_lists(await configs(controller, topic.name)))
@@ -307,7 +314,7 @@ async def unknown_operation(controller: Controller) -> None:
         with controller.varied({key: version}):
             async with changing_nothing(controller):
                 for label, (resources, edits) in requests.items():
-                    (code,) = (await edit_configs(controller, resources, *edits, validate_only=validate_only)).values()
+                    (code,) = (await edit_errors(controller, resources, *edits, validate_only=validate_only)).values()
                     expect_all({label: code}, one_of(ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_CONFIG))
     await controller.follow_leader()
     expect(await describe(controller), leader_id=before.leader_id, leader_epoch=before.leader_epoch)
@@ -538,14 +545,14 @@ async def only_validated(controller: Controller) -> None:
         (LIST_KEY, ConfigOperation.SUBTRACT, "0:1"),
     ]
     for edit in edits:
-        expect_all(await edit_configs(controller, topics, edit, validate_only=True), ErrorCode.NONE)
+        await edit_configs(controller, topics, edit, validate_only=True)
         await _expect_configs(controller, topics, initial)
     await edit_configs(controller, brokers, ("log.retention.bytes", ConfigOperation.SET, "1"), validate_only=True)
     await _expect_configs(controller, brokers, {})
     for resources, value in (topics, "soon"), ([ConfigResource(ResourceType.TOPIC, controller.topic_name())], "1"):
         edit = "retention.ms", ConfigOperation.SET, value
-        validated = await edit_configs(controller, resources, edit, validate_only=True)
-        expect_errors(await edit_configs(controller, resources, edit), validated)
+        validated = await edit_errors(controller, resources, edit, validate_only=True)
+        expect_errors(await edit_errors(controller, resources, edit), validated)
 
 
 @GROUP.case(
@@ -577,3 +584,23 @@ async def wrong_scram(controller: Controller) -> None:
         "duplicate user": (await send(credential(), credential()), ErrorCode.DUPLICATE_RESOURCE),
     }
     expect_error_pairs(codes)
+
+
+@GROUP.case(
+    "C-CFG-14",
+    Level.SHOULD,
+    "a SCRAM credential with 16384 iterations is accepted, and one with 4095 is not",
+    rule="A controller should accept a SCRAM credential with 16384 iterations, the most that Kafka allows, and reject "
+    "one with 4095 with UNACCEPTABLE_CREDENTIAL.",
+    apis="AlterUserScramCredentials",
+    source="ScramControlManager.validateUpsertion",
+    since="3.5",
+    mutant=on("AlterUserScramCredentials", change={"results": {"error_code": "UNACCEPTABLE_CREDENTIAL"}}),
+)
+async def scram_limits(controller: Controller) -> None:
+    user = controller.prefix
+    controller.send_at_end(AlterUserScramCredentialsRequestData([ScramCredentialDeletion(user, SCRAM_SHA_256)]))
+    for iterations, code in (SCRAM_ITERATIONS - 1, ErrorCode.UNACCEPTABLE_CREDENTIAL), (16_384, ErrorCode.NONE):
+        credential = ScramCredentialUpsertion(user, SCRAM_SHA_256, iterations, b"salt", bytes(32))
+        response = await controller.send(AlterUserScramCredentialsRequestData(upsertions=[credential]))
+        expect_all({f"{iterations} iterations": only(response.results).error_code}, code)

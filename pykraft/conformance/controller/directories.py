@@ -44,7 +44,13 @@ async def broker_with_dirs(controller: Controller, count: int = 2) -> tuple[Brok
     return broker, directories
 
 
-async def assign(broker: Broker, *assignments: tuple[Partition, Uuid]) -> list[int]:
+async def assign(broker: Broker, *assignments: tuple[Partition, Uuid]) -> None:
+    """Assign the broker's replicas to directories. Raises FailedError if an assignment is rejected."""
+    codes = await assignment_errors(broker, *assignments)
+    expect_all({f"assignment {number}": code for number, code in enumerate(codes, 1)}, ErrorCode.NONE)
+
+
+async def assignment_errors(broker: Broker, *assignments: tuple[Partition, Uuid]) -> list[int]:
     """Assign the broker's replicas to directories, and return an error code for each. Raises FailedError."""
     directories: dict[Uuid, DirectoryData] = {}
     names = {}
@@ -80,7 +86,7 @@ async def assigned(controller: Controller) -> None:
     led, followed = await new_partition(controller, broker, other), await new_partition(controller, other, broker)
     of_follower, of_leader = [(await partition.state()).directory(other.id) for partition in (led, followed)]
     for first, second in directories, directories, directories[::-1]:
-        codes = await assign(broker, (led, first), (followed, second))
+        codes = await assignment_errors(broker, (led, first), (followed, second))
         expect_all(dict(zip(("as leader", "as follower"), codes, strict=True)), ErrorCode.NONE)
         await led.expect_state(directories=(first, of_follower))
         await followed.expect_state(directories=(of_leader, second))
@@ -107,7 +113,10 @@ async def foreign_replica(controller: Controller) -> None:
         "another broker's replica": (partition, ErrorCode.NOT_LEADER_OR_FOLLOWER),
     }
     expect_error_pairs(
-        {label: (only(await assign(broker, (named, directory))), code) for label, (named, code) in cases.items()}
+        {
+            label: (only(await assignment_errors(broker, (named, directory))), code)
+            for label, (named, code) in cases.items()
+        }
     )
 
 

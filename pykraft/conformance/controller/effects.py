@@ -21,12 +21,14 @@ from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.unfence_broker_record import UnfenceBrokerRecord
 
-NOT_REGISTERED: Final = "registrations are not written to the metadata log"
-NOT_UNFENCED: Final = "unfencing is not written to the metadata log"
-NOT_CREATED: Final = "new topics are not written to the metadata log"
-NOT_FENCED: Final = "fencing is not written to the metadata log"
-NO_ISR_CHANGE: Final = "ISR changes are not written to the metadata log"
-STILL_LEADS: Final = "fenced brokers keep their leaderships"
+NOT_REGISTERED: Final = "the RegisterBrokerRecord of a registration is not in the metadata log"
+NOT_UNREGISTERED: Final = "the UnregisterBrokerRecord of an UnregisterBroker is not in the metadata log"
+NOT_UNFENCED: Final = "the BrokerRegistrationChangeRecord of an unfencing is not in the metadata log"
+NOT_CREATED: Final = "the TopicRecord of a new topic is not in the metadata log"
+NOT_DELETED: Final = "the RemoveTopicRecord of a DeleteTopics is not in the metadata log"
+NOT_FENCED: Final = "the BrokerRegistrationChangeRecord of a fencing is not in the metadata log"
+NO_ISR_CHANGE: Final = "the PartitionChangeRecord of an ISR change is not in the metadata log"
+STILL_LEADS: Final = "no PartitionChangeRecord takes the leaderships from a fenced broker"
 _SET_UP: Final = (NOT_REGISTERED, NOT_UNFENCED, NOT_CREATED)
 """The failure causes that mean that the log lacks a broker registration, an unfencing or a topic creation.
 
@@ -48,6 +50,7 @@ class Effects:
     def __init__(self) -> None:
         self.has_read_log = False
         self._acknowledged: list[Effect] = []
+        self._epochs: dict[int, int] = {}
 
     @property
     def may_explain(self) -> bool:
@@ -62,6 +65,11 @@ class Effects:
                 self.has_read_log = True
             case BrokerRegistrationRequestData() if not response.error_code:
                 add((NOT_REGISTERED, request.broker_id))
+                self._epochs[request.broker_id] = response.broker_epoch
+            case BrokerHeartbeatRequestData() if request.broker_epoch != self._epochs.get(
+                request.broker_id, request.broker_epoch
+            ):
+                pass  # The response is a rejection, even if it lacks its error code.
             case BrokerHeartbeatRequestData() if not response.error_code:
                 was_unfenced = (NOT_UNFENCED, request.broker_id) in self._acknowledged
                 if was_unfenced and (request.want_fence or response.is_fenced):

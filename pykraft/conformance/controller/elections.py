@@ -12,6 +12,7 @@ from pykraft.conformance.case import (
     expect_all,
     expect_equal,
     expect_errors,
+    expect_success,
     if_possible,
     on,
     one_of,
@@ -84,7 +85,7 @@ async def preferred(controller: Controller) -> None:
     leader, follower, broker, lagging = await controller.brokers(live=2, fenced=2)
     partition = await new_partition(controller, broker, leader, lagging, follower)
     await concurrently(broker.unfence, lagging.unfence)
-    await partition.elect(Election.PREFERRED)
+    _ = await partition.elect(Election.PREFERRED)  # C-ELE-03 checks the error; here it must only not elect.
     await partition.expect_state(leader=one_of(leader.id, follower.id))
     for place, state in zip(partition.places, await partition.states(), strict=True):
         # The controller may have chosen either ISR member for each twin.
@@ -152,7 +153,7 @@ async def invalid_reassignment(controller: Controller) -> None:
     (a, b, c), unknown = await controller.live_brokers(3), await controller.broker()
     partition = await new_partition(controller, a)
     if controller.is_varied:
-        await partition.reassign(a, c)
+        expect_success(await partition.reassign(a, c))
         with if_possible("a replica that was unregistered"):
             await unregister(controller, c)
             unknown = c
@@ -216,7 +217,7 @@ async def cancelled(controller: Controller) -> None:
         if len(adding) > 1 and controller.is_varied:
             with if_possible("a new replica that has caught up"):
                 await partition.state()
-                await partition.alter(a, b, c)
+                expect_success(await partition.alter(a, b, c))
         await expect_listed(
             partition,
             replicas=_ids(*target, *removing),
@@ -427,11 +428,15 @@ async def last_member(controller: Controller) -> None:
     partitions = [await new_partition(controller, *replicas) for replicas in layouts]
     if controller.is_varied:
         with if_possible("topics that set unclean.leader.election.enable"):
-            await alter(controller, change(partitions[0].topic, UNCLEAN_KEY, "false"))
-            await alter(controller, change(await controller.topic([leader, follower]), UNCLEAN_KEY, "true"))
+            expect_success(await controller.send(change(partitions[0].topic, UNCLEAN_KEY, "false")))
+            expect_success(
+                await controller.send(change(await controller.topic([leader, follower]), UNCLEAN_KEY, "true"))
+            )
             if UNCLEAN_KEY not in controller.topic_overrides:  # Otherwise the default allows unclean elections.
-                await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, "true"))
-                await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, None, ConfigOperation.DELETE))
+                expect_success(await controller.send(change(partitions[1].topic, UNCLEAN_KEY, "true")))
+                expect_success(
+                    await controller.send(change(partitions[1].topic, UNCLEAN_KEY, None, ConfigOperation.DELETE))
+                )
     await follower.fence()
     await leader.fence()
     for broker, wanted in (follower, NO_LEADER), (never_in_sync, NO_LEADER), (leader, leader.id):

@@ -21,6 +21,7 @@ from pykraft.conformance.case import (
     expect_equal,
     expect_errors,
     expect_rejection,
+    expect_success,
     if_possible,
     on,
     own_check,
@@ -482,7 +483,10 @@ async def wakes_parked_fetches(controller: Controller) -> None:
             min(controller.settings.quiet_s, controller.settings.timeout_s / 4)
         )  # Until the requests wait.
         with own_check():
-            await (newcomer.register() if controller.is_varied else controller.topic(brokers))
+            if controller.is_varied:
+                expect_success(await newcomer.register())
+            else:
+                await controller.topic(brokers)
 
     await concurrently(*fetches, append)
 
@@ -503,7 +507,7 @@ async def high_watermark(controller: Controller) -> None:
     end = start
     for number in range(REPEATED):
         if number % 20 == 0:
-            await broker.heartbeat()
+            expect_success(await broker.heartbeat())
             await controller.topic([broker])
         request = fetch_from(controller, epoch, (start, end, start, BEYOND)[number % 4], epoch, max_wait_ms=number % 5)
         if number % 3 == 0:

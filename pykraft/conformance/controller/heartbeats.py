@@ -16,6 +16,7 @@ from pykraft.conformance.case import (
     expect,
     expect_equal,
     expect_rejections,
+    expect_success,
     if_possible,
     on,
     one_of,
@@ -150,7 +151,7 @@ async def caught_up(controller: Controller) -> None:
     for ahead_by in 0, 1:
         for broker, registered_at in await _fenced_with_offsets(controller):
             if ahead_by:  # As a real broker does while it starts.
-                await broker.heartbeat(current_metadata_offset=-1, want_fence=True)
+                expect_success(await broker.heartbeat(current_metadata_offset=-1, want_fence=True))
             offset = CAUGHT_UP_OFFSET if registered_at is None else registered_at + ahead_by
             expect(await broker.unfence(current_metadata_offset=offset), is_caught_up=True)
 
@@ -271,7 +272,8 @@ async def last_replica_is_fenced(controller: Controller) -> None:
         for partition in partitions:
             await _expect_leaderless(partition, broker)
         await broker.unfence()
-    await broker.heartbeat()  # A shutdown waits for every broker's offset, which Kafka forgets when it unfences one.
+    # A shutdown waits for every broker's offset, which Kafka forgets when it unfences one.
+    expect_success(await broker.heartbeat())
     if controller.is_varied:
         replicas = {replica.id: replica for partition in partitions for replica in partition.replicas}
         others = [replica for replica in replicas.values() if replica.is_active and replica is not broker]
@@ -343,7 +345,7 @@ async def cordoned(controller: Controller) -> None:
     broker, _ = await controller.live_brokers(2)
     expect(await broker.heartbeat(cordoned_log_dirs=[broker.directory]), error_code=ErrorCode.NONE)
     topic = CreatableTopic(controller.topic_name(), 20, 1)
-    await controller.send(CreateTopicsRequestData([topic], timeout_ms=5000))
+    expect_success(await controller.send(CreateTopicsRequestData([topic], timeout_ms=5000)))
     created = (await controller.image()).topics_by_name.get(topic.name)
     partitions = created.partitions.values() if created else ()
     replicas = {replica for partition in partitions for replica in partition.replicas}
@@ -424,13 +426,14 @@ async def created_meanwhile(controller: Controller) -> None:
         creation = CreateTopicsRequestData([assigned_topic(name, brokers, brokers)])
         fencing = first.heartbeat_request(want_fence=True)
         if order == "concurrent":
-            created, _ = await controller.send_concurrently(creation, fencing)
+            created, fenced = await controller.send_concurrently(creation, fencing)
+            expect_success(fenced)
         elif order == "fencing first":
-            await controller.send(fencing)
+            expect_success(await controller.send(fencing))
             created = await controller.send(creation)
         else:
             created = await controller.send(creation)
-            await controller.send(fencing)
+            expect_success(await controller.send(fencing))
         expect(only(created.topics), error_code=ErrorCode.NONE)
         partition = await created_partition(controller, name, created.topics[0].topic_id, *brokers)
         partition.twins = partition.at(1).places

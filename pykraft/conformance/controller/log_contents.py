@@ -25,7 +25,7 @@ from pykraft.conformance.case import (
     recommended,
     require,
 )
-from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, LOG, MetadataLog, Record
+from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, LOG, UNREADABLE, MetadataLog, Record
 from pykraft.conformance.controller.quorum_requests import fetch, first_batch
 from pykraft.conformance.controller.situations import begin_shutdown
 from pykraft.conformance.controller.snapshots import COMPARED_MAX, latest
@@ -48,7 +48,7 @@ from pykraft.core.log.batch import (
 )
 from pykraft.core.log.irregular import Irregularity
 from pykraft.protocol.api import ApiKey, record_versions, releases
-from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.record_frame import encode_record
@@ -310,8 +310,7 @@ async def created_together(controller: Controller) -> None:
     ]
     wanted = {entry.name: list(range(len(entry.assignments) or entry.num_partitions)) for entry in topics}
     await controller.log.read()
-    for result in (await create(controller, *topics)).values():
-        expect(result, error_code=ErrorCode.NONE)
+    await create(controller, *topics)
     found: dict[str, list[int]] = {name: [] for name in wanted}
     names, offsets = {}, {name: list[int]() for name in wanted}
     for record in await controller.log.read():
@@ -401,7 +400,7 @@ async def leaders_in_sync(controller: Controller) -> None:
             is_sound = is_led and set(partition.isr) <= set(partition.replicas)
             require(
                 is_sound,
-                "partition in the log",
+                f"{type(record.message).__name__} in the log",
                 "leader in ISR, and ISR within replicas",
                 f"leader {partition.leader}, ISR {partition.isr}, replicas {partition.replicas}"
                 f" at offset {record.offset}",
@@ -419,7 +418,12 @@ async def leaders_in_sync(controller: Controller) -> None:
     mutant=log_with(RegisterBrokerRecord(broker_id=1, broker_epoch=5), FenceBrokerRecord(1, 4)),
 )
 async def known_to_the_log(controller: Controller) -> None:
-    await expect_regular(controller, Irregularity.REPLAY)
+    try:
+        await expect_regular(controller, Irregularity.REPLAY)
+    except FailedError as failure:
+        if failure.cause != UNREADABLE and (kind := controller.log.first_unreplayable):
+            failure.cause, failure.suspects = None, [kind]
+        raise
     log, epochs, topics = controller.log, dict[int, int](), set[str]()
     for record in log.records:  # A broker replays these references without an error.
         is_after_snapshot = log.snapshot is None or record.offset >= log.snapshot.end_offset

@@ -36,7 +36,7 @@ from pykraft.protocol.uuids import METADATA_TOPIC_ID
 
 LOG: Final = Need(ApiKey.FETCH, 13)
 """The versions of Fetch with topic ids, in which the metadata log can be read."""
-UNREADABLE: Final = "the metadata log cannot be read"
+UNREADABLE: Final = "the metadata log cannot be read with Fetch"
 AFTER_FIRST_RECORD: Final = (1, 1)
 """The fetch position that gets records, not a SnapshotId, as long as the log starts at offset 0."""
 
@@ -72,7 +72,7 @@ def _decoded(value: bytes) -> tuple[Message, int]:
         and message.name == FEATURE_NAME
         and (level := message.feature_level) not in list(MetadataVersion)
     ):
-        cause = f"the metadata log has metadata.version {level}, which this release of pykraft does not know"
+        cause = f"a FeatureLevelRecord has metadata.version {level}, which this release of pykraft does not know"
         raise SkippedError(cause, cause=cause)
     return message, version
 
@@ -86,9 +86,17 @@ class MetadataLog:
     """
 
     def __init__(
-        self, send: Callable[[Message], Awaitable[Any]], leader_epoch: int, start: tuple[int, int] = (0, 0)
+        self,
+        send: Callable[[Message], Awaitable[Any]],
+        leader_epoch: int,
+        start: tuple[int, int] = (0, 0),
+        on_read: Callable[[], None] = lambda: None,
     ) -> None:
-        """Prepare to read the log from `start`: the first offset to fetch, and the epoch of the record before it."""
+        """Prepare to read the log from `start`: the first offset to fetch, and the epoch of the record before it.
+
+        `on_read` is called each time that the log has been read up to the high watermark.
+        """
+        self._on_read = on_read
         self.leader_epoch = leader_epoch
         self.snapshot: SnapshotId | None = None
         self.batches: list[BatchHeader] = []
@@ -97,6 +105,8 @@ class MetadataLog:
         self.image = MetadataImage()
         self.irregularities: dict[Irregularity, str] = {}
         self.counts = Counter[Irregularity]()
+        self.first_unreplayable: str | None = None
+        """The type of the first record that does not fit the metadata before it."""
         self._send = send
         self._reading = trio.Lock()
         self.end_offset, self._last_epoch = start
@@ -108,10 +118,12 @@ class MetadataLog:
         """
         try:
             async with self._reading:
-                return await self._read()
+                records = await self._read()
         except FailedError as failure:
             failure.cause = failure.cause or UNREADABLE
             raise
+        self._on_read()
+        return records
 
     async def _read(self) -> Sequence[Record]:
         known = len(self.records)
@@ -173,6 +185,7 @@ class MetadataLog:
         except ReplayError as error:  # A broker logs the fault and goes on (MetadataBatchLoader.handleBatch).
             self._note(Irregularity.REPLAY, str(error))
             message = record.message
+            self.first_unreplayable = self.first_unreplayable or type(message).__name__
             if isinstance(message, UnregisterBrokerRecord) and (broker := self.image.brokers.get(message.broker_id)):
                 # A broker removes the registration without comparing the epochs (ClusterDelta.replay).
                 self.image.apply(UnregisterBrokerRecord(broker.id, broker.epoch), record.offset, record.epoch)

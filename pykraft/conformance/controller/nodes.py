@@ -11,6 +11,7 @@ from pykraft.conformance.case import (
     expect,
     expect_all,
     expect_error_pairs,
+    expect_success,
     on,
     require,
 )
@@ -205,7 +206,7 @@ async def unregistered_alive(controller: Controller) -> None:
 async def only_replica(controller: Controller) -> None:
     broker, fenced = await controller.live_brokers(2)
     partitions = [await new_partition(controller, broker), await new_partition(controller, fenced)]
-    await fenced.heartbeat(want_fence=controller.is_varied)
+    expect_success(await fenced.heartbeat(want_fence=controller.is_varied))
     for partition in partitions:
         (replica,) = partition.replicas
         await unregister(controller, replica)

@@ -3,7 +3,17 @@
 from itertools import pairwise
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_equal, expect_rejections, if_possible, on, require
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    expect,
+    expect_equal,
+    expect_rejections,
+    expect_success,
+    if_possible,
+    on,
+    require,
+)
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.rejections import error_codes
 from pykraft.conformance.controller.rounds import in_rounds
@@ -52,7 +62,7 @@ async def blocks(controller: Controller) -> None:
     for broker in first, first, second, first:
         await allocate(broker)
     if controller.is_varied:  # The broker with the last block restarts, and then leaves.
-        await first.heartbeat(want_fence=True)
+        await first.fence()
         with if_possible("a restarted broker"):
             if (await first.register(incarnation_id=random_uuid(controller.random))).error_code:
                 await unregister(controller, first)  # From 4.0 on, Kafka keeps the session of a fenced broker.
@@ -80,7 +90,7 @@ async def other_broker_epoch(controller: Controller) -> None:
     senders = await unregistered_senders(controller)
     for broker in await registered_brokers(controller):
         if controller.is_varied:
-            await controller.send(AllocateProducerIdsRequestData(broker.id, broker.epoch))
+            expect_success(await controller.send(AllocateProducerIdsRequestData(broker.id, broker.epoch)))
         senders |= {label: (broker.id, epoch) for label, epoch in broker.wrong_epochs().items()}
         requests = {label: AllocateProducerIdsRequestData(*sender) for label, sender in senders.items()}
         expect_rejections(await error_codes(controller, requests), ErrorCode.STALE_BROKER_EPOCH)

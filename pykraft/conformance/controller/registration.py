@@ -14,6 +14,7 @@ from pykraft.conformance.case import (
     expect_errors,
     expect_rejection,
     expect_rejections,
+    expect_success,
     if_possible,
     on,
     recommended,
@@ -341,7 +342,7 @@ async def replaced(controller: Controller) -> None:
             await rejects(
                 controller, broker.heartbeat_request(broker_epoch=epoch, **flags), ErrorCode.STALE_BROKER_EPOCH
             )
-        await broker.heartbeat()
+        expect_success(await broker.heartbeat())
 
 
 @GROUP.case(
@@ -550,7 +551,7 @@ async def at_the_same_time(controller: Controller) -> None:
 )
 async def response_was_lost(controller: Controller) -> None:
     broker = await controller.broker()
-    await broker.register()
+    expect_success(await broker.register())
     if controller.is_varied:
         await controller.fenced_broker()
         await controller.disconnect()
@@ -560,3 +561,24 @@ async def response_was_lost(controller: Controller) -> None:
     if controller.is_varied:  # A retry can also arrive late, while the broker has a session.
         await controller.disconnect()
         await broker.serve()
+
+
+@GROUP.case(
+    "C-REG-21",
+    Level.MUST,
+    "a broker whose range of metadata.version begins or ends at the finalized level is accepted",
+    rule="A controller must accept a registration whose range of metadata.version includes the finalized level, also "
+    "if that level is the lowest or the highest of the range.",
+    apis="BrokerRegistration, Fetch v13+",
+    source="ClusterControlManager.processRegistrationFeature; VersionRange.contains",
+    mutant=on("BrokerRegistration", error="UNSUPPORTED_VERSION"),
+)
+async def bounds_of_metadata_version(controller: Controller) -> None:
+    level = (await controller.image()).metadata_version.value
+    others = [each for each in controller.features if each.name != FEATURE_NAME]
+    codes = {}
+    for lowest, highest in (1, level), (level, level + 1), (level, level):
+        features = [Feature(FEATURE_NAME, lowest, highest), *others]
+        response = await (await controller.broker()).register(features=features)
+        codes[f"levels {lowest} to {highest}, finalized {level}"] = response.error_code
+    expect_errors(dict.fromkeys(codes, ErrorCode.NONE), codes)

@@ -16,6 +16,8 @@ from pykraft.conformance.case import (
     collected_omissions,
     concurrently,
     expect,
+    expect_equal,
+    expect_success,
     if_possible,
     omit,
     one_of,
@@ -158,7 +160,7 @@ async def _only_fetches(controller: Controller, broker: Broker, session: float) 
         set_replica(request, controller.version(ApiKey.FETCH), broker.id)
         await controller.send(request)
 
-    await broker.heartbeat(want_fence=True)
+    expect_success(await broker.heartbeat(want_fence=True))
     with if_possible("a broker that was fenced before"):
         await broker.unfence()
     sent_s = trio.current_time()
@@ -191,6 +193,7 @@ async def _outage(controller: Controller, first: Broker, session: float) -> None
     if was_fenced(controller, survivor):
         omit("the partitions of expired brokers", SkippedError("this machine sent a heartbeat too late"))
         return
+    expect_equal("partitions of an expired broker in the log", set(map(str, before)), set(map(str, fenced)))
     for place, state in fenced.items():
         if survivor.id in before[place].isr:
             expect_partition(state, leader=survivor.id, isr=[survivor.id])
@@ -200,6 +203,7 @@ async def _outage(controller: Controller, first: Broker, session: float) -> None
     await concurrently(first.unfence, second.unfence, survivor.unfence)
     since_offset = controller.log.end_offset
     for place, state in (await hosted()).items():
+        require(place in fenced, "partitions of a broker in the log", "the same as before", f"also {place}")
         if not any(was_fenced(controller, broker, since_offset) for broker in (*silent, survivor)):
             expect_partition(state, leader=one_of(*fenced[place].isr, *fenced[place].elr))
 

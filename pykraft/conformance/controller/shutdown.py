@@ -12,6 +12,7 @@ from pykraft.conformance.case import (
     Level,
     expect,
     expect_errors,
+    expect_success,
     if_possible,
     on,
     one_of,
@@ -79,7 +80,7 @@ async def _expect_prompt_shutdown(
     with recommended():
         expect(response, is_fenced=True, should_shut_down=True)
     for other in lagging:
-        await other.heartbeat()
+        expect_success(await other.heartbeat())
     # A broker also asks again if the response is lost.
     response = await controller.repeat(send, lambda found: found.should_shut_down or bool(found.error_code))
     expect(response, error_code=ErrorCode.NONE, should_shut_down=True)
@@ -101,7 +102,7 @@ async def leads_nothing(controller: Controller) -> None:
     if controller.is_varied:
         await controller.topic([leader, broker], [leader, broker])
         if (offset := await controller.registration_offset(leader)) is not None:
-            await leader.heartbeat(current_metadata_offset=offset)
+            expect_success(await leader.heartbeat(current_metadata_offset=offset))
             lagging.append(leader)
     await _expect_prompt_shutdown(controller, broker, lagging)
 
@@ -252,7 +253,9 @@ async def together(controller: Controller) -> None:
     brokers = await controller.live_brokers(2 if controller.is_varied else 3)
     partitions = [await new_partition(controller, *replicas) for replicas in (brokers, brokers[::-1])]
     if controller.is_varied:
-        await controller.send_concurrently(*(broker.heartbeat_request(want_shut_down=True) for broker in brokers))
+        requests = [broker.heartbeat_request(want_shut_down=True) for broker in brokers]
+        for response in await controller.send_concurrently(*requests):
+            expect_success(response)
     await wait_for_shutdown(controller, *brokers)
     for partition in partitions:
         await partition.expect_state(leader=NO_LEADER)

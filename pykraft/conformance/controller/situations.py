@@ -2,7 +2,16 @@
 
 from collections.abc import Collection
 
-from pykraft.conformance.case import above, expect, expect_equal, if_possible, one_of, require, setting_up
+from pykraft.conformance.case import (
+    above,
+    expect,
+    expect_equal,
+    expect_success,
+    if_possible,
+    one_of,
+    require,
+    setting_up,
+)
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import (
     Election,
@@ -122,10 +131,12 @@ async def share_partitions(controller: Controller, broker: Broker, other: Broker
             others.append(lagging)
         with if_possible("a reassigned partition"):
             moved = await partition_with_twins(controller, other)
-            await moved.reassign(broker, other)
+            expect_success(await moved.reassign(broker, other))
             await moved.state()
             expect(await moved.alter(other, broker), error_code=ErrorCode.NONE)
-            await moved.elect(Election.PREFERRED)
+            expect(
+                await moved.elect(Election.PREFERRED), error_code=one_of(ErrorCode.NONE, ErrorCode.ELECTION_NOT_NEEDED)
+            )
     return others
 
 

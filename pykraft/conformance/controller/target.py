@@ -25,13 +25,16 @@ from pykraft.conformance.case import (
     expect_equal,
     if_possible,
     setting_up,
+    witnessed_by,
 )
+from pykraft.conformance.controller.broken_instruments import BrokenInstruments
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.discovery import UNKNOWN_QUORUM, AdminBroker, Discovery
 from pykraft.conformance.controller.effects import Effects
 from pykraft.conformance.controller.metadata_log import LOG, MetadataLog
 from pykraft.conformance.controller.renewals import Renewals
 from pykraft.conformance.controller.silence import Silence
+from pykraft.conformance.controller.suspects import Trail
 from pykraft.conformance.needs import Need
 from pykraft.conformance.waits import waiting_for
 from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected, unanswered
@@ -40,7 +43,7 @@ from pykraft.core.controller.releases import RELEASES, Release
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.metadata_version import FEATURE_NAME, KRAFT_VERSION, MetadataVersion
 from pykraft.core.image.model import BrokerRegistration
-from pykraft.protocol.api import ApiKey, request_class
+from pykraft.protocol.api import ApiKey, api_name, request_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
@@ -123,6 +126,8 @@ class Settings:
     security: ClientSecurity | None = None
     brokers: Sequence[str] = ()
     """Brokers of the cluster, through one of which topics are created."""
+    allows_brokers: bool = False
+    """Whether the suite may run although the cluster has unfenced brokers of others. `brokers` implies that."""
     is_selected: Callable[[Case[Any]], bool] = lambda _: True
     """A predicate for whether the user has selected a case and given the flags that it needs.
 
@@ -167,7 +172,9 @@ class Controller:
         self.observer_id = self.random.choice(BROKER_IDS)
         """The ReplicaId for metadata fetches when a case is repeated with the richer set-up (`is_varied`)."""
         self.traffic = Traffic()
-        self.log = MetadataLog(self.send, quorum.leader_epoch)
+        self.instruments = BrokenInstruments()
+        self._trail = Trail()
+        self.log = self.new_log()
         self.finalized = {each.name: each.max_version_level for each in versions.finalized_features}
         self._cluster_id: str | None = None
         self._exits = AsyncExitStack()
@@ -225,6 +232,10 @@ class Controller:
                 f" {self._cluster_id}: give --bootstrap-server a broker of the controller's cluster"
             )
 
+    def new_log(self) -> MetadataLog:
+        """Return a reader of the metadata log that has not read anything yet."""
+        return MetadataLog(self.send, self.leader_epoch, on_read=lambda: self._trail.note_log())
+
     @property
     def leader_epoch(self) -> int:
         """The last known leader epoch. It is refreshed after each failure."""
@@ -234,12 +245,15 @@ class Controller:
     async def case(self) -> AsyncIterator[Traffic]:
         """Run a case in the block. Yields the traffic, and afterwards removes what the case has created."""
         self.traffic, self._effects, self._renewals = Traffic(), Effects(), Renewals(self._send_renewal)
+        self._trail = Trail()
         async with AsyncExitStack() as self._exits:
             try:
                 async with self._renewals.running():
-                    yield self.traffic
+                    with witnessed_by(self._trail.suspects):
+                        yield self.traffic
             except FailedError as failure:
                 self._silence.causes.add(failure.cause)
+                self.instruments.explain(failure, self._trail.sent, self.traffic)
                 if not await self._has_same_leader():  # The case may have failed because the leader changed.
                     await self._follow_leader_or_connect()
                 elif failure.cause is None and not failure.missing:
@@ -270,8 +284,13 @@ class Controller:
 
     @property
     def serves_log(self) -> bool:
-        """Whether the controller advertises a Fetch version that can read the metadata log, and responds to Fetch."""
-        return LOG.version(self.versions) is not None and self.offers(LOG.key)
+        """Whether Fetch can read the metadata log, and its records of this case's requests can be trusted."""
+        is_trusted = not self.instruments.avoids(api_name(LOG.key), *self._trail.sent)
+        return LOG.version(self.versions) is not None and self.offers(LOG.key) and is_trusted
+
+    def avoid(self, cause: str) -> None:
+        """Treat the broken instrument with this cause as missing from now on."""
+        self.instruments.avoid(cause)
 
     async def prepare(self, cases: Sequence[Case[Any]]) -> None:
         """Do nothing, because the controller is running already."""
@@ -283,7 +302,7 @@ class Controller:
         """
 
     def require_apis(self, case: Case[Any]) -> None:
-        """Raises SkippedError when the controller does not list an API of the case, or never responds to it."""
+        """Raises SkippedError when the controller does not list an API of the case, or if that API is unusable."""
         missing = []
         for need in case.apis:
             offers = [self.versions]
@@ -295,11 +314,15 @@ class Controller:
                 missing.append(need.lacking(self.versions))
         if missing:
             raise MissingApiError(*missing)
+        self.instruments.require(*(api_name(need.key) for need in case.apis))
         for need in case.apis:
             self._silence.require_response(need.key)
 
     def offers(self, key: int) -> bool:
-        """Return whether the target advertises an API, and has not been found to leave its requests unanswered."""
+        """Return whether the target advertises an API, and that API has not been found silent or broken."""
+        return self._responds_to(key) and not self.instruments.avoids(api_name(key))
+
+    def _responds_to(self, key: int) -> bool:
         return self._route(key)[1].latest_usable(key) is not None and not self._silence.is_silent(key)
 
     def _route(self, key: int, *, prefers_broker: bool = False) -> tuple[str, NodeApiVersions]:
@@ -355,6 +378,8 @@ class Controller:
         key = request.API_KEY
         if self.is_varied and self._silence.is_silent(key):
             raise SkippedError(unanswered(key))
+        if self.is_varied:
+            self.instruments.require(api_name(key))
         address, versions = self._route(key, prefers_broker=prefers_broker)
         version = _version(key, versions, version) if prefers_broker else self.version(key, exactly=version)
         async with self._idle_connection(address) as connection:
@@ -375,9 +400,11 @@ class Controller:
             await connection.stream.aclose()
 
     async def _send_on(self, connection: WireConnection, request: Message, version: int) -> Any:
+        self._trail.note_request(request.API_KEY)
         response = await self._renewals.watch(
             request, version, partial(self._silence.send, connection, request, version)
         )
+        self._trail.note_request(request.API_KEY)  # Other tasks may have sent requests meanwhile.
         self._effects.note(request, response)
         return response
 
@@ -673,6 +700,7 @@ class Controller:
         brokers, self._brokers = self._brokers, []
         for _ in range(ELECTIONS_MAX):
             await self._remove(requests, topics, brokers)
+            self._trail.note_clean_up()
             if not (follows_elections and await self.follow_election()):
                 return
 
@@ -684,7 +712,7 @@ class Controller:
         await concurrently(*removals)
 
     async def _remove_topics(self, names: Sequence[str]) -> None:
-        if self.offers(ApiKey.DELETE_TOPICS):
+        if self._responds_to(ApiKey.DELETE_TOPICS):
             await self._clean_up(deletion_by_name(names, self.version(ApiKey.DELETE_TOPICS)))
 
     async def _remove_broker(self, broker: Broker) -> None:
@@ -695,8 +723,8 @@ class Controller:
 
     async def _clean_up(self, request: Message) -> Any:
         """Send a clean-up request and return the response, or None if the API is unavailable or sending fails."""
-        if self.offers(request.API_KEY):
-            with suppress(FailedError, OSError):
+        if self._responds_to(request.API_KEY):  # A request whose response is broken may still take effect.
+            with suppress(FailedError, SkippedError, OSError):
                 return await self.send(request)
         return None
 

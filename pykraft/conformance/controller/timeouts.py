@@ -31,12 +31,11 @@ from pykraft.conformance.case import (
     require,
 )
 from pykraft.conformance.controller import unfinished
-from pykraft.conformance.controller.metadata_log import MetadataLog
 from pykraft.conformance.controller.quorum_requests import describe, vote
 from pykraft.conformance.controller.sessions import SCENARIOS, SESSION, expect_expiry, session_s, was_fenced
 from pykraft.conformance.controller.situations import begin_shutdown
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
-from pykraft.conformance.controller.topics import create, topic
+from pykraft.conformance.controller.topics import create, creation_results, topic
 from pykraft.conformance.controller.workload import write_all_kinds
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
@@ -209,12 +208,12 @@ async def crash(controller: Controller) -> None:
     await write_all_kinds(controller)
     names = [controller.topic_name() for _ in range(TOPICS_BEFORE_RESTART)]
     for name in names:
-        expect((await create(controller, topic(name)))[name], error_code=ErrorCode.NONE)
+        await create(controller, topic(name))
     expect_continued = await unfinished.leave_unfinished(controller)
     latest = await controller.fenced_broker()
     acknowledged = _durable(controller, await controller.image_if_served())
     await _restart(controller)
-    controller.log = MetadataLog(controller.send, controller.leader_epoch)
+    controller.log = controller.new_log()
     if acknowledged:
         expect_equal("after the restart:", acknowledged, _durable(controller, await controller.image()))
     after = await describe(controller)
@@ -224,7 +223,7 @@ async def crash(controller: Controller) -> None:
         f"above {before.leader_epoch}",
         after.leader_epoch,
     )
-    found = await create(controller, *map(topic, names), validate_only=True)
+    found = await creation_results(controller, *map(topic, names), validate_only=True)
     lost = [name for name in names if found[name].error_code != ErrorCode.TOPIC_ALREADY_EXISTS]
     require(
         not lost,

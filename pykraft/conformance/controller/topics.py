@@ -13,6 +13,7 @@ from pykraft.conformance.case import (
     expect_all,
     expect_equal,
     expect_errors,
+    expect_success,
     if_possible,
     on,
     one_of,
@@ -72,14 +73,22 @@ def topic(name: str, partitions: int = 1, replicas: int = 1, **fields: Any) -> C
     return CreatableTopic(name=name, num_partitions=partitions, replication_factor=replicas, **fields)
 
 
-async def create(
+async def creation_results(
     controller: Controller, *topics: CreatableTopic, version: int | None = None, **fields: Any
 ) -> dict[str, CreatableTopicResult]:
-    """Send CreateTopics and return the results by topic name. Raises FailedError when a topic has none."""
+    """Send CreateTopics and return the results by topic name, whatever their errors. Raises FailedError."""
     response = await controller.send(CreateTopicsRequestData(topics=list(topics), **fields), version)
     results = {each.name: each for each in response.topics}
     names = {each.name for each in topics}
     require(names <= results.keys(), "CreateTopicsResponse.topics[].name", names, set(results))
+    return results
+
+
+async def create(controller: Controller, *topics: CreatableTopic, **options: Any) -> dict[str, CreatableTopicResult]:
+    """Create topics, and return the results by topic name. Raises FailedError if one is rejected."""
+    results = await creation_results(controller, *topics, **options)
+    for result in results.values():
+        expect_success(result)
     return results
 
 
@@ -92,7 +101,7 @@ async def expect_rejected(controller: Controller, code: object, topics: Mapping[
     """
 
     async def send(checked: Mapping[str, CreatableTopic], *valid: CreatableTopic, **options: Any) -> dict[str, int]:
-        results = await create(controller, *valid[:1], *checked.values(), *valid[1:], **options)
+        results = await creation_results(controller, *valid[:1], *checked.values(), *valid[1:], **options)
         return {label: results[entry.name].error_code for label, entry in checked.items()}
 
     if not controller.is_varied:
@@ -112,10 +121,16 @@ async def expect_rejected(controller: Controller, code: object, topics: Mapping[
             expect_all(await send(topics, *valid, version=version, validate_only=True), code)
 
 
-async def delete(controller: Controller, *states: DeleteTopicState) -> list[int]:
+async def deletion_errors(controller: Controller, *states: DeleteTopicState) -> list[int]:
     """Send DeleteTopics and return the error code of each entry of the response."""
     response = await controller.send(DeleteTopicsRequestData(topics=list(states), timeout_ms=5000))
     return [each.error_code for each in response.responses]
+
+
+async def delete(controller: Controller, *states: DeleteTopicState, error: ErrorCode = ErrorCode.NONE) -> None:
+    """Send DeleteTopics. Raises FailedError unless each entry succeeds, or gets the given `error`."""
+    found = await deletion_errors(controller, *states)
+    expect_equal("DeleteTopicsResponse.responses[].errorCode", [error] * len(states), found)
 
 
 def config_entries(configs: Mapping[str, str]) -> list[CreatableTopicConfig]:
@@ -167,10 +182,10 @@ async def created(controller: Controller) -> None:
     topics[1].configs = config_entries({"retention.ms": "12345"})
     for version in controller.each_version(ApiKey.CREATE_TOPICS, COUNTS_SINCE_VERSION)[:-1]:
         name = controller.topic_name()
-        result = (await create(controller, topic(name, 3, 2), version=version))[name]
+        result = (await creation_results(controller, topic(name, 3, 2), version=version))[name]
         expect(result, error_code=ErrorCode.NONE, num_partitions=3, replication_factor=2)
         require(result.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
-    results, image = await create(controller, *topics), await controller.image()
+    results, image = await creation_results(controller, *topics), await controller.image()
     taken_ids, id_field = {ZERO_UUID, METADATA_TOPIC_ID}, "CreateTopicsResponse.topics[].topicId"
     for name, (partitions, replicas) in shapes.items():
         result = results[name]
@@ -203,7 +218,7 @@ async def created(controller: Controller) -> None:
 async def default_numbers(controller: Controller) -> None:
     await controller.live_brokers(3)
     name = controller.topic_name()
-    found = (await create(controller, topic(name, -1, -1), validate_only=True))[name]
+    found = (await creation_results(controller, topic(name, -1, -1), validate_only=True))[name]
     expect(found, error_code=ErrorCode.NONE)
     require(found.num_partitions > 0, "CreateTopicsResponse.topics[].numPartitions", "above 0", found.num_partitions)
 
@@ -224,7 +239,7 @@ async def taken(controller: Controller) -> None:
     if controller.is_varied:
         with if_possible("a name that is used again"):
             await delete_topics(controller, existing[0])
-            expect((await create(controller, topic(existing[0])))[existing[0]], error_code=ErrorCode.NONE)
+            await create(controller, topic(existing[0]))
     topics = {
         "existing": topic(existing[0]),
         "with more partitions": topic(existing[1], 3),
@@ -233,7 +248,7 @@ async def taken(controller: Controller) -> None:
     }
     twice, other = controller.topic_name(), topics["existing"]
     duplicates = [topic(twice)] * 2, [other, *[topic(twice)] * 3], [topic(twice), other, topic(twice, 2)]
-    results = await create(controller, *topics.values())
+    results = await creation_results(controller, *topics.values())
     expect_all(
         {label: results[entry.name].error_code for label, entry in topics.items()}, ErrorCode.TOPIC_ALREADY_EXISTS
     )
@@ -241,7 +256,10 @@ async def taken(controller: Controller) -> None:
         await expect_rejected(controller, ErrorCode.TOPIC_ALREADY_EXISTS, topics)
     async with changing_nothing(controller):
         for version, entries in product(controller.tried_versions(ApiKey.CREATE_TOPICS), duplicates):
-            expect((await create(controller, *entries, version=version))[twice], error_code=ErrorCode.INVALID_REQUEST)
+            expect(
+                (await creation_results(controller, *entries, version=version))[twice],
+                error_code=ErrorCode.INVALID_REQUEST,
+            )
 
 
 @GROUP.case(
@@ -265,7 +283,7 @@ async def names(controller: Controller) -> None:
         bad[f"{length} characters"] = topic(controller.topic_name(length=length))
     await expect_rejected(controller, ErrorCode.INVALID_TOPIC_EXCEPTION, bad)
     for name in controller.topic_name(length=NAME_LENGTH_MAX), controller.topic_name("AZaz09.._-"):
-        expect((await create(controller, topic(name), validate_only=True))[name], error_code=ErrorCode.NONE)
+        await create(controller, topic(name), validate_only=True)
 
 
 @GROUP.case(
@@ -435,11 +453,11 @@ async def errors_by_topic(controller: Controller) -> None:
     entries = [topic(name())]
     for entry in invalid:
         entries += [entry, topic(name())]
-    results, valid = await create(controller, *entries), entries[::2]
+    results, valid = await creation_results(controller, *entries), entries[::2]
     expect(results[invalid[0].name], error_code=ErrorCode.INVALID_PARTITIONS)
     expect_all({entry.name: results[entry.name].error_code for entry in valid}, ErrorCode.NONE)
     for entry in valid:
-        expect((await create(controller, entry))[entry.name], error_code=ErrorCode.TOPIC_ALREADY_EXISTS)
+        expect((await creation_results(controller, entry))[entry.name], error_code=ErrorCode.TOPIC_ALREADY_EXISTS)
 
 
 @GROUP.case(
@@ -460,11 +478,11 @@ async def only_validated(controller: Controller) -> None:
     ]
     async with changing_nothing(controller):
         for version, entries in product(controller.tried_versions(ApiKey.CREATE_TOPICS), (topics[:1], topics)):
-            validated = await create(controller, *entries, version=version, validate_only=True)
+            validated = await creation_results(controller, *entries, version=version, validate_only=True)
             expect_all({name: result.error_code for name, result in validated.items()}, ErrorCode.NONE)
     written = (await controller.image()).topics_by_name.keys() & validated.keys()
     require(not written, "metadata log", "no such topic", "the topic")
-    for name, real in (await create(controller, *topics, version=version)).items():
+    for name, real in (await creation_results(controller, *topics, version=version)).items():
         expect(
             validated[name],
             error_code=real.error_code,
@@ -472,7 +490,7 @@ async def only_validated(controller: Controller) -> None:
             replication_factor=real.replication_factor,
         )
         expect_equal("config in the response:", _returned_configs(real), _returned_configs(validated[name]))
-    again = await create(controller, *topics, validate_only=True)
+    again = await creation_results(controller, *topics, validate_only=True)
     expect_all({name: result.error_code for name, result in again.items()}, ErrorCode.TOPIC_ALREADY_EXISTS)
 
 
@@ -489,8 +507,10 @@ async def only_validated(controller: Controller) -> None:
 async def zero_timeout(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
-    expect((await create(controller, topic(name), timeout_ms=0))[name], error_code=ErrorCode.REQUEST_TIMED_OUT)
-    expect((await create(controller, topic(name)))[name], error_code=ErrorCode.NONE)
+    expect(
+        (await creation_results(controller, topic(name), timeout_ms=0))[name], error_code=ErrorCode.REQUEST_TIMED_OUT
+    )
+    await create(controller, topic(name))
 
 
 def _returned_configs(result: CreatableTopicResult) -> dict[str, str | None]:
@@ -513,22 +533,18 @@ async def deleted(controller: Controller) -> None:
     by_name = [DeleteTopicState(name=name) for name in names]
     by_id = [DeleteTopicState(topic_id=controller.topic_ids[name]) for name in names]
     for states in by_name[:1], by_id[1:2], [by_name[2], by_id[3], by_name[4], by_id[5]]:
-        expect_equal(
-            "DeleteTopicsResponse.responses[].errorCode",
-            [ErrorCode.NONE] * len(states),
-            await delete(controller, *states),
-        )
+        await delete(controller, *states)
     for states, code in (by_name[:-1], ErrorCode.UNKNOWN_TOPIC_OR_PARTITION), (by_id[:-1], ErrorCode.UNKNOWN_TOPIC_ID):
-        expect_equal(
-            "DeleteTopicsResponse.responses[].errorCode", [code] * len(states), await delete(controller, *states)
-        )
+        await delete(controller, *states, error=code)
     if not controller.is_varied:
         return
     if (image := await controller.image_if_served()) is not None:
         left = [name for name in names[:-1] if name in image.topics_by_name]
         require(not left, "deleted topics in the log", "none", left)
     await create(controller, topic(names[0]))
-    expect_all({"the id of an earlier topic": only(await delete(controller, by_id[0]))}, ErrorCode.UNKNOWN_TOPIC_ID)
+    expect_all(
+        {"the id of an earlier topic": only(await deletion_errors(controller, by_id[0]))}, ErrorCode.UNKNOWN_TOPIC_ID
+    )
     versions = controller.each_version(ApiKey.DELETE_TOPICS)
     for version, name in zip(versions, await controller.topics(*[[[broker]]] * len(versions)), strict=True):
         for code in ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
@@ -557,7 +573,7 @@ async def unclear_deletion(controller: Controller) -> None:
         "duplicate id": [by_id, by_id],
         "name and id in two entries": [by_name, by_id],
     }
-    found = {label: max(await delete(controller, *states), default=0) for label, states in requests.items()}
+    found = {label: max(await deletion_errors(controller, *states), default=0) for label, states in requests.items()}
     expect_errors(dict.fromkeys(requests, ErrorCode.INVALID_REQUEST), found)
     await partition.state()
 
@@ -643,8 +659,7 @@ async def colliding(controller: Controller) -> None:
     await controller.live_brokers(1)
     endings = ".a.b", "_a_b", ".a_b", "_a.b"
     existing = {ending: controller.topic_name(ending) for ending in endings}
-    for result in (await create(controller, *map(topic, existing.values()))).values():
-        expect(result, error_code=ErrorCode.NONE)
+    await create(controller, *map(topic, existing.values()))
     for new in endings:
         topics = {
             f"{new} beside {old}": topic(name.removesuffix(old) + new) for old, name in existing.items() if old != new
@@ -668,7 +683,7 @@ async def recreated(controller: Controller) -> None:
     name, ids = controller.topic_name(), list[Uuid]()
     entry = assigned_topic(name, brokers, brokers) if controller.is_varied else topic(name)
     for deletes_by_id in False, True, False:
-        found = (await create(controller, entry))[name]
+        found = (await creation_results(controller, entry))[name]
         expect(found, error_code=ErrorCode.NONE)
         require(found.topic_id not in ids, "CreateTopicsResponse.topics[].topicId", "a new topic id", found.topic_id)
         ids.append(found.topic_id)
@@ -719,7 +734,7 @@ async def own_configs(controller: Controller) -> None:
     for configs_by_topic in generations:
         for entry, wanted in zip(topics, configs_by_topic, strict=True):
             entry.configs = config_entries(wanted)
-        results, image = await create(controller, *topics), await controller.image()
+        results, image = await creation_results(controller, *topics), await controller.image()
         for entry, wanted in zip(topics, configs_by_topic, strict=True):
             expect(results[entry.name], error_code=ErrorCode.NONE)
             returned = _returned_configs(results[entry.name])
@@ -732,7 +747,7 @@ async def own_configs(controller: Controller) -> None:
             with if_possible("configs that are set later"):
                 later = [AlterableConfig("flush.ms", value="7")]
                 resources = [AlterConfigsResource(ResourceType.TOPIC, entry.name, later) for entry in topics]
-                await controller.send(IncrementalAlterConfigsRequestData(resources))
+                expect_success(await controller.send(IncrementalAlterConfigsRequestData(resources)))
         states = [DeleteTopicState(name=entry.name) for entry in topics]
         if (topic_id := results[topics[1].name].topic_id) != ZERO_UUID:
             states[1] = DeleteTopicState(topic_id=topic_id)
@@ -787,3 +802,36 @@ async def partitions_twice(controller: Controller) -> None:
     wanted = [CreatePartitionsTopic(partition.topic, count, None) for count in (2, 3)]
     response = await controller.send(CreatePartitionsRequestData(wanted, timeout_ms=5000))
     expect(only(response.results), error_code=ErrorCode.INVALID_REQUEST)
+
+
+@GROUP.case(
+    "C-TOP-24",
+    Level.MUST,
+    "fenced brokers count for the replication factor",
+    rule="A controller must accept a ReplicationFactor that is as high as the number of registered brokers while one "
+    "of them is fenced, so that topics can be created while a broker restarts.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="StripedReplicaPlacer.place",
+    mutant=on("CreateTopics", change={"topics": {"error_code": "INVALID_REPLICATION_FACTOR"}}),
+)
+async def fenced_brokers_count(controller: Controller) -> None:
+    brokers = await controller.live_brokers(3)
+    await brokers[-1].fence()
+    entry = topic(controller.topic_name(), 4, len(brokers))
+    for validate_only in True, False:
+        await create(controller, entry, validate_only=validate_only)
+
+
+@GROUP.case(
+    "C-TOP-25",
+    Level.KAFKA,
+    "CreateTopics for 9,999 partitions is accepted",
+    rule="Kafka's controller accepts a new topic with 9,999 partitions, which takes 10,000 records.",
+    apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
+    source="ReplicationControlManager.createTopics; QuorumController.MAX_RECORDS_PER_USER_OP",
+    since="3.5",
+    mutant=on("CreateTopics", change={"topics": {"error_code": "POLICY_VIOLATION"}}),
+)
+async def most_partitions(controller: Controller) -> None:
+    await controller.live_brokers(1)
+    await create(controller, topic(controller.topic_name(), 9_999), validate_only=True)

@@ -45,7 +45,9 @@ def test_the_overview_page_shows_totals_and_failure_causes_and_can_filter_cases(
     page = open_page(f"{pages}/index.html")
     expect(page.locator(".totals > div").first).to_have_text(f"{MARKUP}2 passed1 failed6 blocked")
     findings = page.locator("aside > details").first
-    expect(findings.locator(".causes summary")).to_contain_text(["1 caseC-TOP-17", "6 casesEnvelope is missing"])
+    expect(findings.locator(".causes summary")).to_contain_text(
+        ["1 caseCreateTopics is wrong: C-TOP-17", "6 casesEnvelope is missing"]
+    )
     expect(findings.locator(".works")).to_contain_text("register a broker")
     expect(shown(page).filter(has_text="C-TOP-17")).to_have_count(1)
     expect(shown(page).filter(has_text="C-REG-01")).to_have_count(0)

@@ -12,6 +12,7 @@ from pykraft.conformance.controller.histories.run import run_histories
 from pykraft.conformance.controller.histories.situations import SITUATIONS
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.report import INCONCLUSIVE
+from pykraft.conformance.waits import waiting_for
 from pykraft.protocol.api import ApiKey, api_name
 
 GROUP: Final = Group[Controller]("C-GEN", "generated histories")
@@ -24,7 +25,8 @@ async def _outcome(controller: Controller) -> Outcome:
     """Run the histories once for each target."""
     if controller not in _outcomes:
         try:
-            _outcomes[controller] = await run_histories(controller)
+            with waiting_for("the end of the generated histories"):
+                _outcomes[controller] = await run_histories(controller)
             controller.traffic.clear()  # It has only the fetches of the log. A failure brings its history's requests.
         except Exception as error:
             _outcomes[controller] = decisive(error)

@@ -37,6 +37,7 @@ from pykraft.conformance.controller.histories.state import State, Subject, own_i
 from pykraft.conformance.controller.histories.step import Check, Step
 from pykraft.conformance.controller.sessions import AWAITED_SESSION_S_MAX, SLACK
 from pykraft.conformance.controller.silence import UNANSWERED_MAX
+from pykraft.conformance.controller.suspects import with_records
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.rows import text
 from pykraft.conformance.wire import unanswered
@@ -57,6 +58,8 @@ SLOW_HEARTBEAT_S: Final = 0.1
 """A heartbeat that took this long may really have timed out, because Kafka gives heartbeats a short deadline."""
 _INDEFINITE: Final = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 _SWITCHED_OFF: Final = (ErrorCode.SECURITY_DISABLED, ErrorCode.TOPIC_DELETION_DISABLED)
+_RESULT_FIELDS: Final = ("errorCode", "response", "result")
+"""The fields of the checks that look only at a response, and not at the log."""
 type _Verdicts = dict[str, list[Check]]
 """The failed checks of a step, by the id of their case."""
 type _Rated = dict[str, tuple[Certainty, list[Check]]]
@@ -133,7 +136,8 @@ class JudgingReceiver:
         shared = self._shared
         # `send` drops the requests of other refused APIs, so that a repetition makes the same random choices.
         keeps_topics = key == ApiKey.DELETE_TOPICS and key in shared.outcome.refusals
-        if keeps_topics or not shared.controller.offers(key):
+        is_misleading = shared.controller.instruments.avoids(api_name(key), api_name(ApiKey.FETCH))
+        if keeps_topics or is_misleading or not shared.controller.offers(key):
             return ()
         versions = shared.controller.usable_versions(key)
         # Only later versions tell whether deletions are switched off, and what the defaults of a topic are.
@@ -344,13 +348,26 @@ class JudgingReceiver:
 
     def _note_failure(self, case_id: str, step: Step, checks: Sequence[Check], certainty: Certainty) -> None:
         request = f"request: {api_name(step.api)} v{step.version} {text(step.request)}"
-        self.note(case_id, checks, step.before, request, certainty)
+        suspects = with_records(step.api)
+        if checks[0].field in _RESULT_FIELDS:  # The expected result is wrong if the state lacks a record's change.
+            suspects[1:] = [each for each in suspects[1:] if each == self._shared.controller.log.first_unreplayable]
+        self.note(case_id, checks, step.before, request, certainty, suspects=suspects)
 
-    def note(self, case_id: str, checks: Sequence[Check], before: State, event: str, certainty: Certainty) -> None:
+    def note(
+        self,
+        case_id: str,
+        checks: Sequence[Check],
+        before: State,
+        event: str,
+        certainty: Certainty,
+        *,
+        suspects: Sequence[str] = (),
+    ) -> None:
         """Keep the failed checks of the latest step. `event` says what has happened in it."""
         if sum((each.case_id, each.certainty) == (case_id, certainty) for each in self.findings) < FINDINGS_MAX:
             place = f'step {self._steps} of the history "{self.name}", with seed {self._seed}'
             failure, traffic = failure_of(checks, before, place, event), list(self.client.traffic)
+            failure.suspects = suspects
             self.findings.append(Finding(case_id, self.name, self._steps, certainty, failure, traffic))
 
     def _learn(self, step: Step, entries: Sequence[Entry], sent_s: float) -> None:

@@ -15,7 +15,7 @@ from pykraft.conformance.controller.migration.run import HOSTS, MigrationRun
 from pykraft.conformance.controller.migration.steps import again, step
 from pykraft.conformance.controller.quorum_requests import log_end
 from pykraft.conformance.controller.situations import unregister
-from pykraft.conformance.controller.topics import create, topic
+from pykraft.conformance.controller.topics import create, creation_results, topic
 from pykraft.conformance.rows import matches
 from pykraft.core.controller.releases import Release
 from pykraft.core.image.metadata_version import FEATURE_NAME
@@ -92,7 +92,9 @@ async def before_a_topic(migration: MigrationRun) -> None:
         for topics, validate_only in product(
             ([topic(controller.topic_name())], [manual], [topic("bare"), manual]), {False, version > 0}
         ):
-            for result in (await create(controller, *topics, version=version, validate_only=validate_only)).values():
+            for result in (
+                await creation_results(controller, *topics, version=version, validate_only=validate_only)
+            ).values():
                 expect(result, error_code=ErrorCode.NOT_CONTROLLER)
 
 
