@@ -49,16 +49,24 @@ def causes(results: Sequence[Result]) -> list[Cause]:
 
 
 def _blamed(results: Sequence[Result]) -> dict[str, str]:
-    """Choose one of each failure's suspects, by the case's id. The one that explains the most failures goes first."""
+    """Return the API, record or response field that each failure with suspects is put down to, by the case's id.
+
+    The suspect that explains the most failures goes first. Each wrong field of its response is a cause of its own, and
+    the failures that name no field join the most frequent one.
+    """
     left = {
         each.id: each.suspects
         for each in results
         if each.suspects and each.verdict in _FAILED and each.cause is None and not each.missing
     }
+    fields = {each.id: row.field for each in results for row in differences(each)[:1] if _PATH.fullmatch(row.field)}
     blamed: dict[str, str] = {}
     while left:
         ((suspect, _),) = Counter(name for names in left.values() for name in names).most_common(1)
-        blamed |= {id_: suspect for id_, names in left.items() if suspect in names}
+        ids = [id_ for id_, names in left.items() if suspect in names]
+        own = {id_: fields[id_] for id_ in ids if fields.get(id_, "").startswith(f"{suspect}Response.")}
+        ((usual, _),) = Counter(own.values() or [suspect]).most_common(1)
+        blamed |= {id_: own.get(id_, usual) for id_ in ids}
         left = {id_: names for id_, names in left.items() if id_ not in blamed}
     return blamed
 

@@ -81,6 +81,8 @@ class Shared:
     """For each API, how many of its latest requests had no definite result."""
     suspected_apis: set[int] = field(default_factory=set)
     """The APIs with a finding about a request that had no definite result."""
+    doubted_records: set[str] = field(default_factory=set)
+    """The types of the records that can be at fault for a finding about the log."""
     not_late: dict[str, Certainty] = field(default_factory=dict)
     """For each case, the highest certainty of a failure that was still there after the quiet period."""
     delayed_steps: set[tuple[str, int]] = field(default_factory=set)
@@ -349,8 +351,12 @@ class JudgingReceiver:
     def _note_failure(self, case_id: str, step: Step, checks: Sequence[Check], certainty: Certainty) -> None:
         request = f"request: {api_name(step.api)} v{step.version} {text(step.request)}"
         suspects = with_records(step.api)
-        if checks[0].field in _RESULT_FIELDS:  # The expected result is wrong if the state lacks a record's change.
-            suspects[1:] = [each for each in suspects[1:] if each == self._shared.controller.log.first_unreplayable]
+        doubted = self._shared.doubted_records
+        if checks[0].field in _RESULT_FIELDS:  # A wrong record can also be the reason, if it has misled the history.
+            unreplayable = self._shared.controller.log.first_unreplayable
+            suspects[1:] = [each for each in suspects[1:] if each in doubted or each == unreplayable]
+        else:
+            doubted.update(suspects[1:])
         self.note(case_id, checks, step.before, request, certainty, suspects=suspects)
 
     def note(
