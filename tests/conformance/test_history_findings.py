@@ -130,7 +130,8 @@ def test_a_write_that_is_lost_once_fails_the_run_without_a_repetition(controller
     controller.on("AlterClientQuotas", **LOSES_THE_WRITE)
     assert command() == 1
     assert f"--case {QUOTA_IS_WRITTEN}" in capsys.readouterr().out
-    assert len({each.message.broker_id for each in controller.requests("BrokerRegistration")}) == BROKERS
+    registered = {each.message.broker_id for each in controller.requests("BrokerRegistration")}
+    assert len(registered) == BROKERS + 2  # The check of the instruments has two brokers.
 
 
 def test_a_write_that_is_lost_only_in_a_repetition_fails_too(controller, results_of):
