@@ -33,11 +33,9 @@ from pykraft.protocol.messages.stop_replica_request import (
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData
 from pykraft.server import maintenance
 from pykraft.transport import FrameStream
-from tests.support import waiting
+from tests.support.waiting import until
 
 DEADLINE_S = 15.0
-
-until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.01)
 
 
 def address(text: str) -> tuple[str, int]:

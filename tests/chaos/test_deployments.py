@@ -14,8 +14,9 @@ from pykraft.chaos.schedule import Schedule, Step
 from pykraft.testing import FaultError, cluster
 from pykraft.testing.clusters.records import partition_of
 from tests.chaos.accounts.generated import HERE, Case, run
-from tests.chaos.wire import PATIENT, until
+from tests.chaos.wire import PATIENT
 from tests.support.command import PYKRAFT
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 CLASSIC = {"heartbeat.interval.ms": 200}

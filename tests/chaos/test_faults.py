@@ -15,19 +15,8 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.testing import FaultError, SimulatedBroker, async_cluster, cluster
 from pykraft.testing.clusters.chaos.effects import FaultEffects
-from tests.chaos.wire import (
-    PATIENT,
-    commit,
-    connect,
-    coordinator,
-    directories,
-    fetch,
-    metadata,
-    produce,
-    send,
-    state,
-    until,
-)
+from tests.chaos.wire import PATIENT, commit, connect, coordinator, directories, fetch, metadata, produce, send, state
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

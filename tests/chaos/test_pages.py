@@ -9,7 +9,8 @@ from pykraft.toolkit.ui.clients_page import clients_page
 from pykraft.toolkit.ui.elements import to_html
 from pykraft.toolkit.ui.frame_table import frame_tables
 from pykraft.toolkit.ui.record_text import data_text
-from tests.chaos.wire import commit, coordinator, produce, until
+from tests.chaos.wire import commit, coordinator, produce
+from tests.support.waiting import until
 
 
 def test_keys_and_values_are_shown_as_text_if_possible_and_otherwise_as_hex():

@@ -9,7 +9,8 @@ from pykraft.protocol.messages.heartbeat_request import HeartbeatRequestData
 from pykraft.protocol.messages.join_group_request import JoinGroupRequestData, JoinGroupRequestProtocol
 from pykraft.protocol.messages.sync_group_request import SyncGroupRequestAssignment, SyncGroupRequestData
 from pykraft.testing import cluster
-from tests.chaos.wire import PATIENT, coordinator, send, until
+from tests.chaos.wire import PATIENT, coordinator, send
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 TIMEOUT_MS = 600_000

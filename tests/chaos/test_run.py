@@ -18,8 +18,9 @@ from pykraft.testing import ChaosError, FaultError, WaitTimeoutError, async_clus
 from pykraft.testing.clusters.chaos.input_writer import InputWriter
 from pykraft.testing.clusters.chaos.run import ChaosDriver
 from pykraft.testing.clusters.chaos.schedule_runner import ScheduleRunner
-from tests.chaos.wire import PATIENT, commit, coordinator, fetch, produce, produce_request_of, send, until
+from tests.chaos.wire import PATIENT, commit, coordinator, fetch, produce, produce_request_of, send
 from tests.support.command import PYKRAFT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 CALM = Schedule("calm", "", 0.0, ())

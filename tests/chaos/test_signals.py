@@ -13,7 +13,8 @@ from pykraft.chaos.signal_trap import Behaviour, Moment, Trap
 from pykraft.testing import cluster
 from pykraft.testing.clusters.chaos.signals import Signaller
 from pykraft.testing.clusters.cluster_handle import faults_of
-from tests.chaos.wire import PATIENT, TIMEOUT_S, commit, coordinator, fetch, produce, until
+from tests.chaos.wire import PATIENT, TIMEOUT_S, commit, coordinator, fetch, produce
+from tests.support.waiting import eventually, until
 
 
 def test_a_timed_kill_waits_for_a_successful_commit_and_not_just_a_commit_attempt():
@@ -52,7 +53,11 @@ def test_other_request_faults_do_not_prevent_a_sigkill_timed_between_a_commit_an
         kill = threads.submit(signaller.wait_fired, signal.SIGKILL, lambda: None, threading.Event())
         until(lambda: len(c.rules) > 2)
         threads.submit(write)
-        until(lambda: any(rule.finished for rule in c.rules))
-        assert fetch(c.broker(1)) == [b"stored"]
+
+        @eventually
+        def _():
+            assert any(rule.finished for rule in c.rules)
+            assert fetch(c.broker(1)) == [b"stored"]
+
         assert commit(c.broker(1), 1) == "NONE"
         assert kill.result() is Moment.COMMITTED

@@ -10,7 +10,8 @@ from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule, Step
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
 from pykraft.testing import ChaosError, FaultError, cluster
-from tests.chaos.wire import TIMEOUT_S, commit, coordinator, fetch, produce, send, until
+from tests.chaos.wire import TIMEOUT_S, commit, coordinator, fetch, produce, send
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 ENDLESS = Schedule("endless", "", 600.0, ())

@@ -8,8 +8,9 @@ import pytest
 from pykraft.chaos.schedule import Schedule
 from pykraft.protocol.messages.end_txn_request import EndTxnRequestData
 from pykraft.testing import ChaosError, cluster
-from tests.chaos.wire import commit, coordinator, fetch, produce, produce_request_of, send, until
+from tests.chaos.wire import commit, coordinator, fetch, produce, produce_request_of, send
 from tests.client_libraries.raw_records import batch, produce_request
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

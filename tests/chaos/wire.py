@@ -9,15 +9,10 @@ from pykraft.protocol.messages import fetch_request, metadata_request, offset_co
 from pykraft.protocol.messages.describe_log_dirs_request import DescribeLogDirsRequestData
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
 from pykraft.transport import BlockingConnection
-from tests.support import waiting
 
 TIMEOUT_S = 60
 PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
 """Cluster options with timeouts so long that no session or ISR membership expires on a slow machine."""
-
-
-def until(condition):
-    waiting.until(condition, f"line {condition.__code__.co_firstlineno}", deadline_s=TIMEOUT_S, poll_s=0.01)
 
 
 def connect(address, client_id="test"):

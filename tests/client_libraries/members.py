@@ -18,7 +18,7 @@ from pykraft.protocol.messages.offset_commit_request import (
 from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestData
 from pykraft.protocol.messages.sync_group_request import SyncGroupRequestAssignment, SyncGroupRequestData
 from tests.client_libraries.targets import DEADLINE_S, POLL_S
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 
 SESSION_MS = 60_000
 HEARTBEAT_MS = 100
@@ -110,14 +110,13 @@ class RawGroup:
 
     def wait_state(self, state, members):
         """Wait until the group has a state and a number of members, and return its description."""
-        seen = [None]
 
-        def is_met():
-            seen[0] = self.describe()
-            return (seen[0].group_state, len(seen[0].members)) == (state, members)
+        def described():
+            group = self.describe()
+            assert (group.group_state, len(group.members)) == (state, members), group
+            return group
 
-        until(is_met, f"{state} with {members} members", lambda: str(seen[0]), deadline_s=DEADLINE_S, poll_s=POLL_S)
-        return seen[0]
+        return eventually(described, poll_s=POLL_S)
 
     def join(self, member_id="", version=3, protocols=("range",), **fields):
         fields = {"session_timeout_ms": SESSION_MS, "rebalance_timeout_ms": SESSION_MS, "protocol_type": "raw"} | fields

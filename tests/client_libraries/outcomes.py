@@ -1,8 +1,7 @@
 """Helpers that turn a client's exception into an error code, and that wait for a change to become visible."""
 
 from pykraft.protocol.errors import ErrorCode
-from tests.client_libraries.targets import DEADLINE_S, POLL_S
-from tests.support.waiting import until
+from tests.client_libraries.targets import DEADLINE_S
 
 CLIENTS = ("confluent", "kafka_python", "aiokafka")
 
@@ -26,17 +25,6 @@ def only(futures):
     """Return the result of the only future in a dictionary from confluent-kafka's admin client."""
     (future,) = futures.values()
     return future.result(DEADLINE_S)
-
-
-def eventually(read, expected):
-    """Wait until `read()` returns `expected`."""
-    seen = [None]
-
-    def is_met():
-        seen[0] = read()
-        return seen[0] == expected
-
-    until(is_met, repr(expected), lambda: f"last {seen[0]!r}", deadline_s=DEADLINE_S, poll_s=POLL_S)
 
 
 def settle(target):

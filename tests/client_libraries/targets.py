@@ -23,7 +23,7 @@ from pykraft.protocol.messages.metadata_request import MetadataRequestData, Meta
 from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
 from tests.support.relays import relay
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 
 KAFKA_VERSION = "3.9.1"
 CONTROLLER_ID = 3000
@@ -158,14 +158,13 @@ class Target:
 
     def wait_partition(self, topic, condition, n=0):
         """Wait until the partition meets the condition at all healthy brokers, and return it."""
-        seen = []
 
-        def is_met():
-            seen[:] = [self.partition(topic, n, via=each) for each in self.healthy_ids]
-            return all(each is not None and condition(each) for each in seen)
+        def agreed():
+            seen = [self.partition(topic, n, via=each) for each in self.healthy_ids]
+            assert all(each is not None and condition(each) for each in seen), f"{topic}-{n}: {seen}"
+            return seen[0]
 
-        until(is_met, f"the state of {topic}-{n}", lambda: str(seen), deadline_s=DEADLINE_S, poll_s=POLL_S)
-        return seen[0]
+        return eventually(agreed, poll_s=POLL_S)
 
     def create_topic(self, partitions=1, replicas=3, *, assignment=None, configs=None, name=None):
         """Create a topic and return its name, once all healthy brokers know it and its leaders serve requests."""

@@ -3,8 +3,9 @@
 import pytest
 
 from pykraft.protocol.errors import ErrorCode as E
-from tests.client_libraries.outcomes import CLIENTS, error_of, eventually, only, settle
+from tests.client_libraries.outcomes import CLIENTS, error_of, only, settle
 from tests.client_libraries.targets import CONTROLLER_ID, DEADLINE_S, RACKS
+from tests.support.waiting import until_equal
 
 MISSING = "a-topic-that-no-case-creates"
 every_client = pytest.mark.parametrize("kind", CLIENTS)
@@ -280,7 +281,7 @@ def test_a_reassignment_copies_the_records_and_finishes(target, clients):
     assert admin.alter_partition_reassignments({partition: [3, 2]}) == {partition: None}
     target.wait_partition(topic, lambda each: each.replica_nodes == [3, 2] and each.leader_id == 3)
     assert admin.list_partition_reassignments([partition]) == {}
-    eventually(lambda: sizes(admin, topic), {2: 170, 3: 170})
+    until_equal(lambda: sizes(admin, topic), {2: 170, 3: 170})
     path = admin.describe_log_dirs(brokers=[3])[0]["log_dirs"][0]["log_dir"]
     for given, error in ((path, E.NONE), ("/nowhere", E.LOG_DIR_NOT_FOUND)):
         assert [each.errno for each in admin.alter_replica_log_dirs({(topic, 0, 3): given}).values()] == [error]

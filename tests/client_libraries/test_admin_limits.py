@@ -18,8 +18,8 @@ from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestDat
 from pykraft.protocol.messages.produce_request import ProduceRequestData
 from pykraft.transport import FrameError
 from tests.client_libraries.members import RawGroup
-from tests.client_libraries.outcomes import eventually
 from tests.client_libraries.targets import DEADLINE_S
+from tests.support.waiting import eventually, until_equal
 
 pytestmark = pytest.mark.pykraft_only
 
@@ -72,7 +72,7 @@ def test_a_timed_out_offset_commit_is_not_applied_when_emulating_kafka_3(target,
     assert (group.commit(topic, 1), group.offsets()) == (E.REQUEST_TIMED_OUT, {})
     follower.resume_replication()
     other = target.create_topic()
-    eventually(lambda: group.commit(other, 2), E.NONE)
+    until_equal(lambda: group.commit(other, 2), E.NONE)
     assert group.offsets() == {(other, 0): 2}
 
 
@@ -110,8 +110,10 @@ def test_release_4_4_serves_the_newer_versions_of_group_and_cluster_requests(tar
             each.broker_id: each.is_fenced for each in target.send(1, DescribeClusterRequestData(**fields), 2).brokers
         }
 
-    eventually(lambda: brokers(include_fenced_brokers=True), {1: False, 2: False, 3: True})
-    assert brokers() == {1: False, 2: False}
+    @eventually
+    def _():
+        assert brokers(include_fenced_brokers=True) == {1: False, 2: False, 3: True}
+        assert brokers() == {1: False, 2: False}
 
 
 def test_the_broker_logs_why_it_closes_the_connection_of_an_old_client(target, caplog):

@@ -8,10 +8,10 @@ from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.core.log.batch import read_header
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_producers_request import DescribeProducersRequestData, TopicRequest
-from tests.client_libraries.outcomes import eventually
 from tests.client_libraries.raw_records import batch, fetch, keyed_batch, list_offset, produce, stored_headers
 from tests.client_libraries.record_clients import RECORD_CLIENTS
 from tests.client_libraries.targets import DEADLINE_S
+from tests.support.waiting import until_equal
 
 pytestmark = pytest.mark.cluster(
     log_cleaner_backoff_ms=50, log_retention_check_interval_ms=50, producer_id_expiration_check_interval_ms=50
@@ -55,7 +55,7 @@ def test_a_client_reads_a_compacted_topic_across_its_gaps(target, clients, kind,
     write(target, topic, 9, (b"c", b"4"))
     write(target, topic, 8, (b"a", b"5"), (b"c", None), codec=codec)
     write(target, topic, 5, (b"a", b"7"))
-    eventually(lambda: stored(target, topic), [1, 5, 6, 7])
+    until_equal(lambda: stored(target, topic), [1, 5, 6, 7])
     # The idempotent producer's last batch stays without its records.
     assert [(each.base_offset, each.record_count) for each in stored_headers(target, topic)][:3] == [
         (0, 1),
@@ -67,7 +67,7 @@ def test_a_client_reads_a_compacted_topic_across_its_gaps(target, clients, kind,
     assert [each[:3] for each in client.consume(topic, 3, offset=2)] == expected[1:]
     assert client.offsets(topic) == (0, 8)
     assert client.offsets_at(topic, [0, hours_ago(9) + 1]) == [1, 5]
-    eventually(lambda: stored(target, topic, via=2), [1, 5, 6, 7])
+    until_equal(lambda: stored(target, topic, via=2), [1, 5, 6, 7])
 
 
 def test_compaction_removes_aborted_records_and_stops_at_an_open_transaction(target, clients, name):
@@ -82,9 +82,9 @@ def test_compaction_removes_aborted_records_and_stops_at_an_open_transaction(tar
             end(DEADLINE_S)
     for _ in range(3):
         write(target, topic, 0, (b"b", b""))
-    eventually(lambda: stored(target, topic), [0, 1, 3, 4, 5, 6, 7])  # Offsets 1 and 3 are markers.
+    until_equal(lambda: stored(target, topic), [0, 1, 3, 4, 5, 6, 7])  # Offsets 1 and 3 are markers.
     producer.commit_transaction(DEADLINE_S)
-    eventually(lambda: stored(target, topic), [1, 3, 4, 7, 8])
+    until_equal(lambda: stored(target, topic), [1, 3, 4, 7, 8])
     assert [each[:3] for each in RECORD_CLIENTS["confluent"](clients).consume(topic, 2)] == [
         (4, b"a", b"4"),
         (7, b"b", b""),
@@ -95,16 +95,16 @@ def test_a_tombstone_is_removed_by_the_second_compaction(target):
     topic = create(target, COMPACTED | {"delete.retention.ms": 0})
     write(target, topic, 9, (b"a", b"0"), (b"a", None), (b"b", b"2"))
     write(target, topic, 6, (b"c", b"3"))
-    eventually(lambda: stored(target, topic), [1, 2, 3])
+    until_equal(lambda: stored(target, topic), [1, 2, 3])
     write(target, topic, 3, (b"c", b"4"))
-    eventually(lambda: stored(target, topic), [2, 3, 4])
+    until_equal(lambda: stored(target, topic), [2, 3, 4])
 
 
 def test_records_newer_than_min_compaction_lag_are_not_compacted(target):
     topic = create(target, COMPACTED | {"min.compaction.lag.ms": 7 * HOUR_MS})
     for hours in (9, 6, 3):
         write(target, topic, hours, (b"a", b"0"), (b"a", b"1"))
-    eventually(lambda: stored(target, topic), [1, 2, 3, 4, 5])
+    until_equal(lambda: stored(target, topic), [1, 2, 3, 4, 5])
 
 
 @pytest.mark.parametrize("policy", ["delete", "compact,delete"])
@@ -115,16 +115,16 @@ def test_retention_deletes_the_segments_whose_latest_record_is_too_old(target, p
     other = create(target, {"cleanup.policy": policy, "segment.ms": 3 * HOUR_MS, "retention.ms": 5 * HOUR_MS})
     write(target, other, 12, (b"a", b""), (b"b", b""))
     write(target, other, 0, (b"c", b""))
-    eventually(lambda: list_offset(target, other, EARLIEST).offset, 2)
+    until_equal(lambda: list_offset(target, other, EARLIEST).offset, 2)
     assert fetch(target, other, 1).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
-    eventually(lambda: fetch(target, other, 2, via=3).log_start_offset, 2)
+    until_equal(lambda: fetch(target, other, 2, via=3).log_start_offset, 2)
     assert stored(target, topic) == [0, 1]
 
 
 def test_retention_deletes_the_active_segment_too(target):
     topic = create(target, {"retention.ms": HOUR_MS})
     write(target, topic, 2, (None, b"0"), (None, b"1"))
-    eventually(lambda: list_offset(target, topic, EARLIEST).offset, 2)
+    until_equal(lambda: list_offset(target, topic, EARLIEST).offset, 2)
     write(target, topic, 0, (None, b"2"))
     assert stored(target, topic) == [2]
 
@@ -133,7 +133,7 @@ def test_size_based_retention_keeps_at_least_retention_bytes(target):
     topic = create(target, {"segment.bytes": 2500, "retention.bytes": 3000})
     for _ in range(7):
         produce(target, topic, batch(b"x" * 1000))
-    eventually(lambda: stored(target, topic), [4, 5, 6])
+    until_equal(lambda: stored(target, topic), [4, 5, 6])
     assert list_offset(target, topic, LATEST).offset == 7
 
 
@@ -146,6 +146,6 @@ def test_a_producer_id_expires_a_day_after_the_timestamp_of_its_last_record(targ
         response = target.send(1, DescribeProducersRequestData([TopicRequest(topic, [0])]), 0)
         return [each.producer_id for each in response.topics[0].partitions[0].active_producers]
 
-    eventually(producer_ids, [2])
+    until_equal(producer_ids, [2])
     results = [produce(target, topic, batch(b"", producer=(each, 0, 9))).error_code for each in (1, 2)]
     assert results == [ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]

@@ -14,11 +14,11 @@ from pykraft.lab.admin import AdminShell
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode as E
 from tests.client_libraries.members import SESSION_MS, Consumer, RawGroup
-from tests.client_libraries.outcomes import eventually, only, settle
+from tests.client_libraries.outcomes import only, settle
 from tests.client_libraries.targets import DEADLINE_S, SETTINGS
 from tests.lab.helpers import ensure_more
 from tests.support.jvm import quick_java
-from tests.support.waiting import until
+from tests.support.waiting import until, until_equal
 
 VERSION = "4.4.0"
 HEARTBEAT_MS = 400
@@ -38,7 +38,7 @@ class RawConsumerGroup(RawGroup):
         return self.send(message(ApiKey.CONSUMER_GROUP_DESCRIBE, group_ids=[self.id]), 1).groups[0]
 
     def wait_stable(self, members):
-        eventually(lambda: (len((state := self.state()).members), state.group_state), (members, "Stable"))
+        until_equal(lambda: (len((state := self.state()).members), state.group_state), (members, "Stable"))
         return self.state()
 
     def beat(self, member_id, epoch, **fields):
@@ -85,15 +85,15 @@ def shares(*consumers):
 def test_a_group_resumes_from_its_committed_offsets(clients, group, topic, consume):
     produce(clients, topic, b"a", b"b")
     first = consume()
-    eventually(lambda: sorted(first.values), [b"a", b"b"])
+    until_equal(lambda: sorted(first.values), [b"a", b"b"])
     first.commit()
     assert group.commit(topic, 0, version=9) == E.UNKNOWN_MEMBER_ID
     first.close()
-    eventually(lambda: group.state().group_state, "Empty")
+    until_equal(lambda: group.state().group_state, "Empty")
     assert group.offsets() == {(topic, 0): 1, (topic, 1): 1}
     produce(clients, topic, b"c")
     second = consume()
-    eventually(lambda: second.values, [b"c"])
+    until_equal(lambda: second.values, [b"c"])
 
 
 @pytest.mark.parametrize("assignor", ["uniform", pytest.param("range", marks=pytest.mark.nightly)])
@@ -101,35 +101,35 @@ def test_members_share_the_partitions_as_they_come_and_go(assignor, clients, gro
     from confluent_kafka.admin import NewPartitions
 
     consumers = [consume(group_remote_assignor=assignor) for _ in range(3)]
-    eventually(lambda: shares(*consumers), ([1, 1, 2], 4))
+    until_equal(lambda: shares(*consumers), ([1, 1, 2], 4))
     assert group.wait_stable(3).assignor_name == assignor
     consumers.pop().close()
-    eventually(lambda: shares(*consumers), ([2, 2], 4))
+    until_equal(lambda: shares(*consumers), ([2, 2], 4))
     only(clients.confluent_admin().create_partitions([NewPartitions(topic, 5)]))
-    eventually(lambda: shares(*consumers), ([2, 3], 5))
+    until_equal(lambda: shares(*consumers), ([2, 3], 5))
 
 
 def test_a_static_member_that_rejoins_gets_its_previous_partitions(clients, group, topic, consume):
     static, other = consume(instance_id="one"), consume()
-    eventually(lambda: shares(static, other), ([2, 2], 4))
+    until_equal(lambda: shares(static, other), ([2, 2], 4))
     epoch, partitions = group.wait_stable(2).group_epoch, static.partitions
     twin = clients.confluent_consumer({"group.protocol": "consumer", "group.instance.id": "one"})
     twin.subscribe([topic])
     assert "instance ID is still used" in twin.poll(DEADLINE_S).error().str()
     static.close()
-    eventually(lambda: min(each.member_epoch for each in group.state().members), -2)
+    until_equal(lambda: min(each.member_epoch for each in group.state().members), -2)
     returned = consume(instance_id="one")
-    eventually(lambda: returned.partitions, partitions)
+    until_equal(lambda: returned.partitions, partitions)
     assert group.wait_stable(2).group_epoch == epoch
 
 
 def test_a_regex_subscription_picks_up_new_topics(target, clients, name, consume):
     produce(clients, target.create_topic(name=f"{name}-1"), b"old")
     consumer = consume(topic=f"^{name}-[[:digit:]]")
-    eventually(lambda: consumer.values, [b"old"])
+    until_equal(lambda: consumer.values, [b"old"])
     produce(clients, target.create_topic(name=f"{name}-1x"), b"other")
     produce(clients, target.create_topic(name=f"{name}-2"), b"new")
-    eventually(lambda: consumer.values, [b"old", b"new"])
+    until_equal(lambda: consumer.values, [b"old", b"new"])
 
 
 @pytest.mark.parametrize(
@@ -147,16 +147,16 @@ def test_a_running_group_switches_from_the_classic_to_the_consumer_protocol_and_
     kind, clients, group, topic, consume
 ):
     old = consume(kind, group_protocol="classic")
-    eventually(lambda: shares(old), ([4], 4))
+    until_equal(lambda: shares(old), ([4], 4))
     new = consume()
-    eventually(lambda: shares(old, new), ([2, 2], 4))
+    until_equal(lambda: shares(old, new), ([2, 2], 4))
     assert sorted(each.member_type for each in group.wait_stable(2).members) == [0, 1]
     produce(clients, topic, b"a", b"b", b"c", b"d")
-    eventually(lambda: sorted(old.values + new.values), [b"a", b"b", b"c", b"d"])
+    until_equal(lambda: sorted(old.values + new.values), [b"a", b"b", b"c", b"d"])
     old.commit()
     new.commit()
     new.close()
-    eventually(lambda: shares(old), ([4], 4))
+    until_equal(lambda: shares(old), ([4], 4))
     group.wait_state("Stable", 1)
     assert group.state().error_code == E.GROUP_ID_NOT_FOUND
     assert group.offsets() == {(topic, each): 1 for each in range(4)}
@@ -178,7 +178,7 @@ def test_the_admin_client_describes_lists_and_deletes_a_consumer_group(clients, 
     with pytest.raises(KafkaException, match="NON_EMPTY_GROUP"):
         only(admin.delete_consumer_groups([group.id]))
     consumer.close()
-    eventually(lambda: group.state().group_state, "Empty")
+    until_equal(lambda: group.state().group_state, "Empty")
     only(admin.delete_consumer_groups([group.id]))
     assert not is_listed(ConsumerGroupType.CONSUMER)
 
@@ -187,9 +187,9 @@ def test_a_member_that_keeps_a_revoked_partition_is_removed(group, topic):
     first = group.enter("slow", topic, rebalance_timeout_ms=HEARTBEAT_MS)
     assert len(first.assignment.topic_partitions[0].partitions) == 4
     group.enter("waiting", topic)
-    eventually(lambda: group.beat("slow", first.member_epoch).error_code, E.UNKNOWN_MEMBER_ID)
+    until_equal(lambda: group.beat("slow", first.member_epoch).error_code, E.UNKNOWN_MEMBER_ID)
     # Kafka describes the group as of its last committed record, which the heartbeat does not wait for.
-    eventually(lambda: [each.member_id for each in group.state().members], ["waiting"])
+    until_equal(lambda: [each.member_id for each in group.state().members], ["waiting"])
 
 
 def test_a_member_expires_after_the_session_timeout_in_its_group_config(target, group, topic):
@@ -204,7 +204,7 @@ def test_a_member_expires_after_the_session_timeout_in_its_group_config(target, 
 @pytest.mark.faults
 def test_a_group_survives_the_shutdown_of_its_coordinator(target, clients, group, topic, consume):
     consumers = consume(), consume(topic=f"^{topic}"), consume(group_protocol="classic")
-    eventually(lambda: shares(*consumers), ([1, 1, 2], 4))
+    until_equal(lambda: shares(*consumers), ([1, 1, 2], 4))
     before = group.wait_stable(3)
     if not target.is_kafka:
         target.handle.compact("__consumer_offsets")
@@ -215,10 +215,10 @@ def test_a_group_survives_the_shutdown_of_its_coordinator(target, clients, group
         each.members.sort(key=lambda member: member.member_id)
     assert after == before
     produce(clients, topic, b"a", b"b", b"c", b"d")
-    eventually(lambda: sorted(value for each in consumers for value in each.values), [b"a", b"b", b"c", b"d"])
+    until_equal(lambda: sorted(value for each in consumers for value in each.values), [b"a", b"b", b"c", b"d"])
     consumers[0].commit()  # librdkafka leaves the group only if it has found the new coordinator.
     consumers[0].close()
-    eventually(lambda: shares(*consumers[1:]), ([2, 2], 4))
+    until_equal(lambda: shares(*consumers[1:]), ([2, 2], 4))
 
 
 @pytest.mark.pykraft_only
@@ -227,9 +227,9 @@ def test_a_member_is_removed_and_rejoins_after_an_injected_heartbeat_error(error
     consumer = consume()
     epoch = group.wait_stable(1).group_epoch
     target.handle.on("ConsumerGroupHeartbeat", error=error, times=1)
-    eventually(lambda: group.state().group_epoch, epoch + 2)
+    until_equal(lambda: group.state().group_epoch, epoch + 2)
     group.wait_stable(1)
-    eventually(lambda: shares(consumer), ([4], 4))
+    until_equal(lambda: shares(consumer), ([4], 4))
 
 
 def test_a_transactional_offset_commit_succeeds_for_a_member_and_fails_after_it_has_left(clients, group, topic):
@@ -243,9 +243,9 @@ def test_a_transactional_offset_commit_succeeds_for_a_member_and_fails_after_it_
     producer.begin_transaction()
     producer.send_offsets_to_transaction([TopicPartition(topic, 0, 5)], member, DEADLINE_S)
     producer.commit_transaction(DEADLINE_S)
-    eventually(group.offsets, {(topic, 0): 5})
+    until_equal(group.offsets, {(topic, 0): 5})
     consumer.close()
-    eventually(lambda: group.state().group_state, "Empty")
+    until_equal(lambda: group.state().group_state, "Empty")
     producer.begin_transaction()
     with pytest.raises(KafkaException, match="UNKNOWN_MEMBER_ID"):
         producer.send_offsets_to_transaction([TopicPartition(topic, 0, 6)], member, DEADLINE_S)
@@ -289,7 +289,7 @@ def test_downgrading_group_version_to_0_disables_the_consumer_protocol(target, g
     assert not group.enter("m", topic).error_code
     updates = [{"feature": "group.version", "max_version_level": 0, "upgrade_type": 2}]
     assert not group.send(message(ApiKey.UPDATE_FEATURES, feature_updates=updates), 1).error_code
-    eventually(lambda: group.enter("m", topic).error_code, E.UNSUPPORTED_VERSION)
+    until_equal(lambda: group.enter("m", topic).error_code, E.UNSUPPORTED_VERSION)
     assert group.state().error_code == E.UNSUPPORTED_VERSION
 
 

@@ -19,8 +19,8 @@ from pykraft.protocol.messages.offset_fetch_request import (
     OffsetFetchRequestTopics,
 )
 from tests.client_libraries.members import RawGroup, in_background
-from tests.client_libraries.outcomes import eventually
 from tests.client_libraries.targets import DEADLINE_S
+from tests.support.waiting import until_equal
 
 MISSING = "a-topic-that-no-case-creates"
 OFFSETS_TOPIC = "__consumer_offsets"
@@ -164,9 +164,9 @@ def test_deleting_a_topic_deletes_its_offsets_and_deleting_the_last_offset_delet
     kept, deleted = target.create_topic(), target.create_topic()
     assert group.commit(kept, 1) == group.commit(deleted, 2) == E.NONE
     target.send(1, DeleteTopicsRequestData(topic_names=[deleted], timeout_ms=30_000), 5)
-    eventually(lambda: target.partition(deleted, via=group.coordinator), None)
+    until_equal(lambda: target.partition(deleted, via=group.coordinator), None)
     target.create_topic(name=deleted)
-    eventually(group.offsets, {(kept, 0): 1})
+    until_equal(group.offsets, {(kept, 0): 1})
     assert delete_offset(group, kept).topics[0].partitions[0].error_code == E.NONE
     assert group.describe().group_state == "Dead"
 

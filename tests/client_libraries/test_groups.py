@@ -6,8 +6,9 @@ import pytest
 
 from pykraft.protocol.errors import ErrorCode as E
 from tests.client_libraries.members import Consumer, RawGroup
-from tests.client_libraries.outcomes import CLIENTS, error_of, eventually, only
+from tests.client_libraries.outcomes import CLIENTS, error_of, only
 from tests.client_libraries.targets import DEADLINE_S
+from tests.support.waiting import until_equal
 
 every_client = pytest.mark.parametrize("kind", CLIENTS)
 
@@ -43,50 +44,50 @@ def shares(*consumers):
 def test_a_group_resumes_from_its_committed_offsets(kind, clients, group, topic, consume):
     produce(clients, topic, b"a", b"b", b"c")
     first = consume(kind)
-    eventually(lambda: sorted(first.values), [b"a", b"b", b"c"])
+    until_equal(lambda: sorted(first.values), [b"a", b"b", b"c"])
     first.commit()
     first.close()
     assert group.offsets() == {(topic, 0): 2, (topic, 1): 1}
     group.wait_state("Empty", 0)
     produce(clients, topic, b"d", b"e")
     second = consume(kind)
-    eventually(lambda: sorted(second.values), [b"d", b"e"])
+    until_equal(lambda: sorted(second.values), [b"d", b"e"])
 
 
 @every_client
 def test_members_share_the_partitions_until_one_leaves(kind, group, consume):
     first = consume(kind)
-    eventually(lambda: shares(first), [[0, 1]])
+    until_equal(lambda: shares(first), [[0, 1]])
     second = consume(kind)
-    eventually(lambda: shares(first, second), [[0], [1]])
+    until_equal(lambda: shares(first, second), [[0], [1]])
     first.close()
-    eventually(lambda: shares(second), [[0, 1]])
+    until_equal(lambda: shares(second), [[0, 1]])
     group.wait_state("Stable", 1)
 
 
 def test_consumers_from_different_client_libraries_can_share_a_group(group, consume):
     consumers = [consume(kind) for kind in CLIENTS]
-    eventually(lambda: shares(*consumers), [[], [0], [1]])
+    until_equal(lambda: shares(*consumers), [[], [0], [1]])
     group.wait_state("Stable", 3)
 
 
 def test_the_cooperative_sticky_assignor_splits_partitions_between_two_members(group, consume):
     first = consume("confluent", partition_assignment_strategy="cooperative-sticky")
-    eventually(lambda: shares(first), [[0, 1]])
+    until_equal(lambda: shares(first), [[0, 1]])
     second = consume("confluent", partition_assignment_strategy="cooperative-sticky")
-    eventually(lambda: shares(first, second), [[0], [1]])
+    until_equal(lambda: shares(first, second), [[0], [1]])
     assert group.wait_state("Stable", 2).protocol_data == "cooperative-sticky"
 
 
 @every_client
 def test_a_static_member_returns_without_a_rebalance(kind, group, consume):
     first = consume(kind, instance_id="one")
-    eventually(lambda: shares(first), [[0, 1]])
+    until_equal(lambda: shares(first), [[0, 1]])
     first.close()
     (before,) = group.wait_state("Stable", 1).members
     generation = next(n for n in range(1, 100) if group.heartbeat(before.member_id, n) == E.NONE)
     second = consume(kind, instance_id="one")
-    eventually(lambda: shares(second), [[0, 1]])
+    until_equal(lambda: shares(second), [[0, 1]])
     (after,) = group.wait_state("Stable", 1).members
     assert (after.group_instance_id, after.member_assignment) == ("one", before.member_assignment)
     assert group.heartbeat(after.member_id, generation) == E.NONE
@@ -97,7 +98,7 @@ def test_confluent_describes_and_deletes_a_group_and_manages_its_offsets(clients
     from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, TopicPartition
 
     admin, member = clients.confluent_admin(), consume("confluent", client_id="me")
-    eventually(lambda: shares(member), [[0, 1]])
+    until_equal(lambda: shares(member), [[0, 1]])
     described = only(admin.describe_consumer_groups([group.id], include_authorized_operations=True))
     assert (described.state, described.partition_assignor) == (ConsumerGroupState.STABLE, "range")
     assert described.coordinator.id == group.coordinator
@@ -140,7 +141,7 @@ def test_kafka_python_removes_group_members_and_deletes_offsets_and_the_group(ta
         other: 5,
     }
     member = consume("kafka_python", instance_id="one")
-    eventually(lambda: shares(member), [[0, 1]])
+    until_equal(lambda: shares(member), [[0, 1]])
     described = admin.describe_groups([group.id])[group.id]
     assert (described["group_state"], described["members"][0]["group_instance_id"]) == ("Stable", "one")
     (listed,) = (each for each in admin.list_groups(types_filter=["classic"]) if each["group_id"] == group.id)
@@ -162,7 +163,7 @@ def test_kafka_python_removes_group_members_and_deletes_offsets_and_the_group(ta
 def test_aiokafka_describes_a_group(clients, group, topic, consume):
     admin, member = clients.aiokafka_admin(), consume("aiokafka")
     produce(clients, topic, b"a", b"b")
-    eventually(lambda: len(member.values), 2)
+    until_equal(lambda: len(member.values), 2)
     member.commit()
     assert admin.find_coordinator(group.id) == group.coordinator
     assert (group.id, "consumer") in [each[:2] for each in admin.list_consumer_groups()]
@@ -177,10 +178,10 @@ def test_aiokafka_describes_a_group(clients, group, topic, consume):
 def test_a_consumer_and_its_offsets_survive_a_kill_of_the_coordinator(kind, target, clients, group, topic, consume):
     member = consume(kind)
     produce(clients, topic, b"a", b"b")
-    eventually(lambda: len(member.values), 2)
+    until_equal(lambda: len(member.values), 2)
     member.commit()
     target.broker(group.coordinator).kill()
     group.find_coordinator()
     assert group.offsets() == {(topic, 0): 1, (topic, 1): 1}
     produce(clients, topic, b"c", b"d")
-    eventually(lambda: set(member.values), {b"a", b"b", b"c", b"d"})
+    until_equal(lambda: set(member.values), {b"a", b"b", b"c", b"d"})

@@ -49,12 +49,6 @@ def tool(shell, target):
     return run
 
 
-def eventually(read, wanted):
-    """Wait until `read()` contains `wanted`: each broker learns of a change at its own time."""
-    seen = []
-    until(lambda: seen.append(read()) or wanted in seen[-1], repr(wanted), lambda: str(seen[-1]), deadline_s=60)
-
-
 def produce(clients, topic, count):
     producer = clients.confluent_producer()
     for number in range(count):
@@ -100,14 +94,16 @@ def test_kafka_configs_alters_and_describes_topic_configs_and_quotas(target, too
     ):
         selected = ("--entity-type", kind, "--entity-name", entity)
         tool(tools.CONFIGS, *selected, "--alter", "--add-config", setting)
-        eventually(lambda selected=selected: tool(tools.CONFIGS, *selected, "--describe"), setting)
+        until(
+            lambda selected=selected, setting=setting: setting in tool(tools.CONFIGS, *selected, "--describe"), setting
+        )
     assert "broker.rack=b " in tool(tools.CONFIGS, "--broker", 2, "--describe", "--all")
 
 
 def test_kafka_acls_adds_lists_and_removes_an_acl(tool, name):
     tool(tools.ACLS, "--add", "--allow-principal", "User:ann", "--operation", "Read", "--topic", name)
     entry = "(principal=User:ann, host=*, operation=READ, permissionType=ALLOW)"
-    eventually(lambda: tool(tools.ACLS, "--list", "--topic", name), entry)
+    until(lambda: entry in tool(tools.ACLS, "--list", "--topic", name), entry)
     tool(tools.ACLS, "--remove", "--force", "--topic", name)
 
 
@@ -121,7 +117,7 @@ def test_kafka_reassign_partitions_moves_a_partition_and_other_tools_see_the_res
     assert f"{topic}-0 is completed" in tool(REASSIGN, "--reassignment-json-file", plan, "--verify")
     election = ("--election-type", "preferred", "--topic", topic, "--partition", 0)
     assert "Valid replica already elected" in tool(f"{TOOLS}.LeaderElectionCommand", *election)
-    eventually(lambda: tool(f"{TOOLS}.GetOffsetShell", "--topic", topic).splitlines(), f"{topic}:0:5")
+    until(lambda: f"{topic}:0:5" in tool(f"{TOOLS}.GetOffsetShell", "--topic", topic).splitlines(), f"{topic}:0:5")
     sizes = json.loads(tool(f"{TOOLS}.LogDirsCommand", "--describe", "--topic-list", topic).splitlines()[-1])
     sizes = {each["broker"]: [p["size"] for p in each["logDirs"][0]["partitions"]] for each in sizes["brokers"]}
     assert sizes[2] == sizes[3] > [0]
@@ -190,7 +186,10 @@ def test_transactions_are_listed_described_and_aborted(target, clients, shell, t
         f"bootstrap.servers={target.bootstrap_servers}",
     )
     assert "3 records sent" in done.stdout, done.stderr
-    eventually(lambda: tool(TRANSACTIONS, "describe", "--transactional-id", f"{name}-java"), " CompleteCommit ")
+    until(
+        lambda: " CompleteCommit " in tool(TRANSACTIONS, "describe", "--transactional-id", f"{name}-java"),
+        " CompleteCommit ",
+    )
     producer = clients.confluent_producer({"transactional.id": name, "transaction.timeout.ms": 600_000})
     producer.init_transactions(60)
     producer.begin_transaction()
@@ -253,6 +252,6 @@ def test_only_a_client_with_transaction_version_2_gets_a_new_epoch_for_each_tran
         f"bootstrap.servers={target.bootstrap_servers}",
     )
     assert "20 records sent" in done.stdout, done.stderr
-    eventually(lambda: tool(TRANSACTIONS, "describe", "--transactional-id", name), " CompleteCommit ")
+    until(lambda: " CompleteCommit " in tool(TRANSACTIONS, "describe", "--transactional-id", name), " CompleteCommit ")
     epoch = int(tool(TRANSACTIONS, "describe", "--transactional-id", name).splitlines()[1].split()[3])
     assert (epoch > 1) == (version == "4.4.0")

@@ -11,8 +11,8 @@ from pykraft.protocol.messages.offset_commit_request import (
 )
 from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestData, OffsetFetchRequestTopic
 from tests.client_libraries.members import RawGroup
-from tests.client_libraries.outcomes import eventually
 from tests.client_libraries.targets import DEADLINE_S
+from tests.support.waiting import until_equal
 
 DAY_MS = 86_400_000
 
@@ -44,7 +44,7 @@ def test_an_offset_is_unstable_until_its_transaction_ends(target, clients, group
     producer = begin_with_offset(clients, name, topic, 7)
     assert (stable_offset(group, topic), group.offsets()) == (E.UNSTABLE_OFFSET_COMMIT, {(topic, 0): 3})
     getattr(producer, end)(DEADLINE_S)
-    eventually(lambda: stable_offset(group, topic), expected)
+    until_equal(lambda: stable_offset(group, topic), expected)
 
 
 def test_committing_a_transaction_does_not_overwrite_a_later_plain_offset_commit(target, clients, group, name):
@@ -52,13 +52,13 @@ def test_committing_a_transaction_does_not_overwrite_a_later_plain_offset_commit
     producer = begin_with_offset(clients, name, topic, 7)
     assert group.commit(topic, 3) is E.NONE
     producer.commit_transaction(DEADLINE_S)
-    eventually(lambda: stable_offset(group, topic), 3)
+    until_equal(lambda: stable_offset(group, topic), 3)
 
 
 def test_a_consumer_that_has_left_its_group_cannot_commit_offsets_in_a_transaction(target, clients, group, name):
     topic, consumer = target.create_topic(), clients.confluent_consumer()
     consumer.subscribe([topic])
-    eventually(lambda: consumer.poll(0.05) or len(consumer.assignment()), 1)
+    until_equal(lambda: consumer.poll(0.05) or len(consumer.assignment()), 1)
     metadata = consumer.consumer_group_metadata()
     consumer.close()
     with pytest.raises(KafkaException) as caught:
@@ -75,17 +75,17 @@ def test_an_open_transactions_offsets_are_committed_after_a_group_coordinator_ch
     group.find_coordinator()
     assert stable_offset(group, topic) is E.UNSTABLE_OFFSET_COMMIT
     producer.commit_transaction(DEADLINE_S)
-    eventually(lambda: stable_offset(group, topic), 7)
+    until_equal(lambda: stable_offset(group, topic), 7)
 
 
 @pytest.mark.cluster(offsets_retention_check_interval_ms=100)
 def test_an_offset_expires_after_the_retention_time_of_its_commit(target, group):
     brief, lasting = target.create_topic(), target.create_topic()
-    eventually(lambda: group.commit(lasting, 3), E.NONE)  # This cluster's __consumer_offsets is still new.
+    until_equal(lambda: group.commit(lasting, 3), E.NONE)  # This cluster's __consumer_offsets is still new.
     topics = [OffsetCommitRequestTopic(name=brief, partitions=[OffsetCommitRequestPartition(0, 7)])]
     response = group.send(OffsetCommitRequestData(group.id, retention_time_ms=1, topics=topics), 4)
     assert not response.topics[0].partitions[0].error_code
-    eventually(group.offsets, {(lasting, 0): 3})
+    until_equal(group.offsets, {(lasting, 0): 3})
 
 
 @pytest.mark.pykraft_only

@@ -5,9 +5,9 @@ import time
 import pytest
 
 from pykraft.protocol.errors import ErrorCode
-from tests.client_libraries.outcomes import eventually
 from tests.client_libraries.raw_records import list_offset, stored_headers
 from tests.client_libraries.record_clients import RECORD_CLIENTS, RejectedError
+from tests.support.waiting import until_equal
 
 CODECS = {None: 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 
@@ -53,7 +53,7 @@ def test_records_arrive_in_order_with_acks_0_and_1(target, client, acks):
     offsets = client.produce(topic, numbered(20), acks=acks)
     assert not acks or offsets == list(range(20))
     # Until the leader has appended the records, the consumer's offset is out of range.
-    eventually(lambda: list_offset(target, topic, -1, via=target.partition(topic).leader_id).offset, 20)
+    until_equal(lambda: list_offset(target, topic, -1, via=target.partition(topic).leader_id).offset, 20)
     assert [each.value for each in client.consume(topic, 15, offset=5)] == [b"%d" % each for each in range(5, 20)]
 
 

@@ -4,7 +4,6 @@ import io
 import json
 import os
 import threading
-import time
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ from pykraft.journal.file import TIME_MS_MAX, JournalError, JournalFile, read_jo
 from pykraft.journal.request import Request
 from pykraft.journal.text import one_line
 from tests.journal.frames import ANSWER, HEARTBEAT
+from tests.support.waiting import until
 
 
 def request(number: int, *, answered: bool = True) -> Request:
@@ -109,8 +109,7 @@ def test_requests_dropped_because_of_a_slow_disk_are_recorded_as_a_gap(
         for each in open_requests:
             file.end(each)
         go_on.set()
-        while file._queue.qsize() or file._queued_bytes != file._written_bytes:
-            time.sleep(0.001)
+        until(lambda: not file._queue.qsize() and file._queued_bytes == file._written_bytes, "all is written")
         file.begin(request(6))
         file.end(request(6))
     requests, gaps = read(disk)

@@ -5,7 +5,6 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,11 +14,9 @@ from pykraft.lab.errors import LabError
 from pykraft.lab.nodes import LOST_THREAD
 from pykraft.lab.ports import free_port
 from pykraft.lab.process import EventProcess, JsonProcess, LogReader, Process
-from tests.support import waiting
+from tests.support.waiting import until
 
 DEADLINE_S = 20.0
-
-until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.01)
 
 
 def python(code: str) -> list[str]:

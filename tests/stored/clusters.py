@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from pykraft.common.polling import poll
 from pykraft.protocol.messages import broker_registration_request as registration
 from pykraft.protocol.messages import create_topics_request as topics
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.testing import cluster, kafka_migration
 from tests.support.command import DEADLINE_S
 from tests.support.raw_request import send_request
+from tests.support.waiting import until
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 TRIMMING = {"metadata.log.max.snapshot.interval.ms": 200, "metadata.max.retention.bytes": 1}
@@ -59,7 +59,7 @@ def trimmed_migration() -> Iterator[Any]:
         def is_trimmed() -> bool:
             return min((int(each.name[:20]) for each in directory.glob("*/0*.checkpoint")), default=0) > offset + 1
 
-        assert poll(is_trimmed, DEADLINE_S), "the controller does not trim its log"
+        until(is_trimmed, "the controller trims its log", deadline_s=DEADLINE_S)
         yield m
 
 

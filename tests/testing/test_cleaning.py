@@ -17,9 +17,9 @@ from pykraft.protocol.messages.init_producer_id_request import InitProducerIdReq
 from pykraft.protocol.messages.list_transactions_request import ListTransactionsRequestData
 from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestData
 from pykraft.testing import async_cluster, cluster
-from tests.client_libraries.outcomes import eventually
 from tests.client_libraries.raw_records import batch, keyed_batch, produce
 from tests.client_libraries.targets import Target
+from tests.support.waiting import until_equal
 
 pytestmark = pytest.mark.integration
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
@@ -94,7 +94,7 @@ def test_apply_retention_deletes_by_time_and_by_size(shared):
     assert shared.apply_retention(topic, after_ms=HOUR_MS + 1) == 2
     shared.alter_configs({"retention.bytes": 1500}, topic=topic)
     assert shared.apply_retention(topic) == 2
-    eventually(lambda: [offsets(shared, topic, each) for each in (1, 2, 3)], [[6, 7, 8, 9]] * 3)
+    until_equal(lambda: [offsets(shared, topic, each) for each in (1, 2, 3)], [[6, 7, 8, 9]] * 3)
     assert shared.apply_retention(topic, after_ms=DAY_MS) == 4
     assert write(shared, topic, (None, b"")).base_offset == 10
 
@@ -173,7 +173,7 @@ def test_user_topics_are_compacted_automatically_only_while_log_cleaner_backoff_
         assert not c._brokers.call(lambda: services.part(LogCleaner)._timers)
         assert offsets(c, topic) == [0, 1, 2]
         c.alter_configs({"log.cleaner.backoff.ms": 0}, broker="default")
-        eventually(lambda: offsets(c, topic), [1, 2])
+        until_equal(lambda: offsets(c, topic), [1, 2])
         c.alter_configs({"log.cleaner.backoff.ms": None}, broker="default")
         assert not c._brokers.call(lambda: services.part(LogCleaner)._timers)
 
@@ -191,17 +191,17 @@ def test_the_offsets_topic_is_compacted_automatically_and_expired_offsets_are_re
             topics = target(c).send(found, OffsetFetchRequestData("g", None), 7).topics if found > 0 else None
             return topics and topics[0].partitions[0].committed_offset
 
-        eventually(committed, [])
+        until_equal(committed, [])
         first = coordinator()
         for offset in range(100):
             wanted = commits.OffsetCommitRequestPartition(0, offset, committed_metadata="x" * 1000)
             request = commits.OffsetCommitRequestData(
                 "g", topics=[commits.OffsetCommitRequestTopic("t", partitions=[wanted])]
             )
-            eventually(lambda request=request: target(c).send(first, request, 8).topics[0].partitions[0].error_code, 0)
-        eventually(lambda: max(len(offsets(c, OFFSETS, each)) for each in (1, 2)) < 12, True)
+            until_equal(lambda request=request: target(c).send(first, request, 8).topics[0].partitions[0].error_code, 0)
+        until_equal(lambda: max(len(offsets(c, OFFSETS, each)) for each in (1, 2)) < 12, True)
         c.broker(first).shut_down()
-        eventually(lambda: coordinator() == 3 - first and committed(), 99)
+        until_equal(lambda: coordinator() == 3 - first and committed(), 99)
         c.apply_retention(OFFSETS, after_ms=8 * DAY_MS)
         assert committed() == []
         c.compact(OFFSETS, after_ms=DAY_MS)
@@ -211,14 +211,14 @@ def test_the_offsets_topic_is_compacted_automatically_and_expired_offsets_are_re
 def test_expired_transactional_ids_are_removed_from_the_transaction_state_topic():
     with cluster(1, transaction_state_log_num_partitions=1, **SETTINGS) as c:
         send = partial(target(c).send, 1)
-        eventually(lambda: send(FindCoordinatorRequestData("x", 1), 3).node_id, 1)
+        until_equal(lambda: send(FindCoordinatorRequestData("x", 1), 3).node_id, 1)
         for _ in range(3):
-            eventually(lambda: send(InitProducerIdRequestData("x", 60_000), 1).error_code, 0)
+            until_equal(lambda: send(InitProducerIdRequestData("x", 60_000), 1).error_code, 0)
         assert c.compact("__transaction_state") == 2
         c.apply_retention("__transaction_state", after_ms=6 * DAY_MS)
         assert len(send(ListTransactionsRequestData(), 0).transaction_states) == 1
         c.apply_retention("__transaction_state", after_ms=8 * DAY_MS)
-        eventually(lambda: send(ListTransactionsRequestData(), 0).transaction_states, [])
+        until_equal(lambda: send(ListTransactionsRequestData(), 0).transaction_states, [])
         assert c.compact("__transaction_state", after_ms=DAY_MS) == 2
 
 

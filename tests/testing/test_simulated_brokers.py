@@ -1,7 +1,6 @@
 """Tests simulated brokers: their view of the metadata, and their registration, fencing and shutdown."""
 
 import time
-from functools import partial
 
 import pytest
 
@@ -10,10 +9,8 @@ from pykraft.broker.state import SimulatedBrokerError
 from pykraft.common.address import HostPort
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers
-from tests.support import waiting
 from tests.support.snapshots import served_snapshot
-
-until = partial(waiting.until, deadline_s=15.0, poll_s=0.01)
+from tests.support.waiting import until
 
 
 @pytest.mark.integration

@@ -73,10 +73,6 @@ def leader_at(broker, topic="orders"):
     return next((each.leader_id for each in ask(broker.address, wanted, 12).topics[0].partitions), None)
 
 
-def eventually(condition, what):
-    until(condition, what, deadline_s=TIMEOUT_S)
-
-
 @pytest.mark.integration
 @pytest.mark.parametrize("stage", [None, "dual-write", "finalized"])
 def test_confluent_kafka_and_kafka_python_work_in_every_mode(m, stage):
@@ -92,11 +88,11 @@ def test_confluent_kafka_and_kafka_python_work_in_every_mode(m, stage):
         (described,) = admin.describe_configs([ConfigResource("topic", "one")]).values()
         return described.exception(TIMEOUT_S) is None and described.result()["retention.ms"].value
 
-    eventually(lambda: retention() == "5", "the topic has its config")
+    until(lambda: retention() == "5", "the topic has its config")
     with closing(kafka.admin.KafkaAdminClient(bootstrap_servers=m.bootstrap_servers)) as python:
         python.create_topics({"two": {"num_partitions": 1, "replication_factor": 1}})
         python.delete_topics(["one"])
-        eventually(lambda: sorted(python.list_topics()) == ["orders", "two"], "the topics have changed")
+        until(lambda: sorted(python.list_topics()) == ["orders", "two"], "the topics have changed")
     assert [leader_at(each) in (1, 2) for each in m.brokers] == [True, True]
 
 
@@ -111,7 +107,7 @@ def test_what_only_zookeeper_mode_does(m, tool):
     assert tool.send(*new_topic("leaderless", 9, timeout_ms=300)) == ["REQUEST_TIMED_OUT"]
     assert "leaderless" in m.zookeeper.get_children("/brokers/topics")
     ask(other.address, MetadataRequestData([MetadataRequestTopic(name="automatic")]), 12)
-    eventually(lambda: leader_at(other, "automatic") in (1, 2), "Metadata has created a topic")
+    until(lambda: leader_at(other, "automatic") in (1, 2), "Metadata has created a topic")
 
     config = {"version": 1, "config": {"log.retention.ms": "7"}}
     acl = {"principal": "User:z", "permissionType": "Allow", "operation": "Read", "host": "*"}
@@ -123,7 +119,7 @@ def test_what_only_zookeeper_mode_does(m, tool):
     assert tool.send(*new_topic("away", 2)) == tool.send(*new_topic("both", 1, 2)) == []
     assert tool.send(*new_topic("doomed", 1, 2)) == []
     m.broker(2).stop()
-    eventually(lambda: tool.described(m.broker(1))["brokers"] == [1], "broker 1 knows that it is alone")
+    until(lambda: tool.described(m.broker(1))["brokers"] == [1], "broker 1 knows that it is alone")
     assert tool.send(*move("unknown-replica", [2])) == ["INVALID_REPLICA_ASSIGNMENT"]
     assert tool.send(*move("both", [2])) == []
     (listed,) = ask(m.broker(1).address, ListPartitionReassignmentsRequestData(topics=None), 0).topics
@@ -150,10 +146,10 @@ def test_a_broker_whose_update_metadata_is_held_shows_the_old_leader(m):
     hold = m.controller.on("UpdateMetadata", broker=2, hold=True, times=None)
     m.controller.reassign("orders", 0, [3 - old, old])
     m.controller.elect_leader("orders", 0)
-    eventually(lambda: leader_at(m.broker(1)) == 3 - old, "broker 1 shows the new leader")
+    until(lambda: leader_at(m.broker(1)) == 3 - old, "broker 1 shows the new leader")
     assert leader_at(m.broker(2)) == old
     hold.remove()
-    eventually(lambda: leader_at(m.broker(2)) == 3 - old, "broker 2 shows the new leader")
+    until(lambda: leader_at(m.broker(2)) == 3 - old, "broker 2 shows the new leader")
 
 
 @pytest.mark.integration
@@ -163,7 +159,7 @@ def test_a_request_waits_while_the_controller_is_not_in_migration_mode(m, caplog
     assert error_names(ask(m.broker(2).address, *set_config(2, "orders", "retention.ms", "9"))) == []
     with ThreadPoolExecutor() as pool:
         response = pool.submit(ask, m.broker(2).address, *new_topic("new", 2))
-        eventually(lambda: "broker 1, is not in migration mode yet" in caplog.text, "the broker logs why it waits")
+        until(lambda: "broker 1, is not in migration mode yet" in caplog.text, "the broker logs why it waits")
         assert not response.done()
         m.broker(1).stop()
         assert error_names(response.result(TIMEOUT_S)) == []
@@ -202,7 +198,7 @@ def test_offsets_are_those_of_empty_logs(m, stage):
 
     if stage:
         m.advance(stage)
-    eventually(lambda: [listed(each, -1) for each in m.brokers].count(0) == 1, "one broker leads")
+    until(lambda: [listed(each, -1) for each in m.brokers].count(0) == 1, "one broker leads")
     leader, follower = sorted(m.brokers, key=lambda each: listed(each, -1) != 0)
     latest, earliest, max_timestamp, earliest_local, debugging_replica = -1, -2, -3, -4, -2
     assert [listed(leader, each) for each in (earliest, earliest_local, max_timestamp, 5)] == [0, 0, -1, -1]
@@ -327,5 +323,5 @@ def test_leaders_look_only_at_changed_partitions_in_dual_write(tmp_path, monkeyp
         for number in range(topics):
             before = looks.call_count
             assert error_names(ask(m.broker(1).address, *new_topic(f"new-{number}", 1, 2))) == []
-            eventually(lambda before=before: looks.call_count > before, "the leader has looked at the topic")
+            until(lambda before=before: looks.call_count > before, "the leader has looked at the topic")
         assert looks.call_count < topics * partitions / 2

@@ -1,14 +1,11 @@
 """Tests the requests to ZooKeeper-mode brokers after a rejected request, a reassignment, an outage or a failover."""
 
-from functools import partial
-
 import pytest
 
 from pykraft.core.migration.propagator import RequestType, is_deletion
-from tests.support import waiting
+from tests.support.waiting import until
 
 TIMEOUT_S = 60
-until = partial(waiting.until, deadline_s=TIMEOUT_S)
 
 pytestmark = [
     pytest.mark.integration,

@@ -1,6 +1,6 @@
 """A minimal client for pykraft and Kafka brokers, with no metadata cache and no implicit retries."""
 
-from contextlib import suppress
+from functools import partial
 
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode
@@ -11,21 +11,13 @@ from pykraft.protocol.messages.init_producer_id_request import InitProducerIdReq
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.transport import BlockingConnection
 from tests.client_libraries.raw_records import batch, fetch_request, produce_request, values
-from tests.support.waiting import until
+from tests.support import waiting
 
 DEADLINE_S = 120
 STEADY_QUORUM = {"controller_quorum_election_timeout_ms": 1000, "controller_quorum_fetch_timeout_ms": 3000}
 """Longer quorum timeouts, because the test defaults cause unwanted elections on a loaded machine."""
-
-
-def eventually(attempt, what):
-    """Call `attempt` until it returns a true value, ignoring OSError, and return that value."""
-
-    def result():
-        with suppress(OSError):
-            return attempt()
-
-    return until(result, what, deadline_s=DEADLINE_S, poll_s=0.05)
+until = partial(waiting.until, deadline_s=DEADLINE_S, retried=(OSError,))
+"""A wait during which a node may be unreachable."""
 
 
 class PlainClient:
@@ -46,10 +38,10 @@ class PlainClient:
         return next(iter(self.metadata(via, topic).topics[0].partitions), None)
 
     def wait_state(self, via, topic, holds, what):
-        return eventually(lambda: (state := self.state(via, topic)) and holds(state) and state, f"{topic}: {what}")
+        return until(lambda: (state := self.state(via, topic)) and holds(state) and state, f"{topic}: {what}")
 
     def wait_brokers(self, via, count):
-        eventually(lambda: len(self.metadata(via, "any").brokers) == count, f"{count} brokers")
+        until(lambda: len(self.metadata(via, "any").brokers) == count, f"{count} brokers")
 
     def create(self, via, topic, replicas, min_isr=1, configs=None):
         new = topics.CreatableTopic(topic, -1, -1, [topics.CreatableReplicaAssignment(0, replicas)])
@@ -57,12 +49,12 @@ class PlainClient:
         new.configs = [topics.CreatableTopicConfig(key, str(value)) for key, value in configs.items()]
         request = topics.CreateTopicsRequestData(topics=[new], timeout_ms=30_000)
         done = ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS
-        eventually(lambda: self.send(via, request, 5).topics[0].error_code in done, f"{topic} is created")
+        until(lambda: self.send(via, request, 5).topics[0].error_code in done, f"{topic} is created")
 
     def reassign(self, via, topic, replicas):
         wanted = reassignments.ReassignableTopic(topic, [reassignments.ReassignablePartition(0, replicas)])
         request = reassignments.AlterPartitionReassignmentsRequestData(topics=[wanted])
-        eventually(lambda: not self.send(via, request, 0).error_code, f"{topic} is reassigned")
+        until(lambda: not self.send(via, request, 0).error_code, f"{topic} is reassigned")
 
     def elect(self, via, topic, *, is_unclean=False):
         self.send(via, ElectLeadersRequestData(int(is_unclean), [TopicPartitions(topic, [0])]), 2)
@@ -79,7 +71,7 @@ class PlainClient:
         return not self.send(state.leader_id, request, 9).responses[0].partition_responses[0].error_code
 
     def write(self, via, topic, value):
-        eventually(lambda: self.try_write(via, topic, value), f"{topic} acknowledges {value}")
+        until(lambda: self.try_write(via, topic, value), f"{topic} acknowledges {value}")
 
     def read(self, via, topic):
         """Fetch `topic` from its leader, looked up through the broker `via`, and return the set of committed values."""
@@ -91,4 +83,4 @@ class PlainClient:
             found = self.send(state.leader_id, fetch_request(topic), 12).responses[0].partitions[0]
             return not found.error_code and found
 
-        return set(values(eventually(fetched, f"{topic} is read")))
+        return set(values(until(fetched, f"{topic} is read")))

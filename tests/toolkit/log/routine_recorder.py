@@ -13,7 +13,7 @@ from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from tests.toolkit.log.plain_client import PlainClient, eventually
+from tests.toolkit.log.plain_client import PlainClient, until
 
 TARGET = Path(__file__).parents[2] / "data/diagnosis/routine"
 TOPICS = {"orders": [1, 2, 3], "payments": [2, 3, 1], "views": [3, 1]}
@@ -55,7 +55,7 @@ def record(lab):
     client.wait_state(1, "views", lambda state: state.replica_nodes == [2, 3], "the reassignment ends")
     log = nodes[1].folder / "data" / METADATA_DIRECTORY
     restart(read_quorum_state(log).leader_id)
-    eventually(lambda: not pykraft.open_log(log).diagnose(), "node 1 has the last records")
+    until(lambda: not pykraft.open_log(log).diagnose(), "node 1 has the last records")
     (TARGET / METADATA_DIRECTORY).mkdir(parents=True, exist_ok=True)
     for path in (log.parent / "meta.properties", log / "quorum-state", *log.glob("*.log")):
         shutil.copy(path, TARGET / path.relative_to(log.parent))

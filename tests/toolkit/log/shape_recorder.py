@@ -18,7 +18,7 @@ from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
-from tests.toolkit.log.plain_client import PlainClient, eventually
+from tests.toolkit.log.plain_client import PlainClient, until
 from tests.toolkit.log.samples import DATA
 
 SETTINGS = {
@@ -108,7 +108,7 @@ class Cluster:
 
     def save(self, node_id, target):
         log = self.log_of(node_id)
-        eventually(lambda: "old" not in pykraft.open_log(log).image().topics_by_name, "the node has the last records")
+        until(lambda: "old" not in pykraft.open_log(log).image().topics_by_name, "the node has the last records")
         self.lab.close()
         shutil.rmtree(target, ignore_errors=True)
         (target / METADATA_DIRECTORY).mkdir(parents=True)
@@ -154,16 +154,16 @@ def grown_quorum(lab):
         cluster.start(each, "broker", cluster.dynamic())
     cluster.settle([])
     cluster.client.create(1, "early", [1, 2])
-    eventually(lambda: len([*cluster.log_of(3000).glob("*.checkpoint")]) > 1, "a snapshot")
+    until(lambda: len([*cluster.log_of(3000).glob("*.checkpoint")]) > 1, "a snapshot")
     cluster.start(3001, "controller", cluster.dynamic(), "--no-initial-controllers")
-    eventually(lambda: 3001 in pykraft.open_log(cluster.log_of(3000)).image().controllers, "3001 has registered")
+    until(lambda: 3001 in pykraft.open_log(cluster.log_of(3000)).image().controllers, "3001 has registered")
     first = "--bootstrap-controller", f"localhost:{cluster.voters[3000]}"
     added = "--command-config", str(cluster.nodes[3001].folder / "server.properties")
     cluster.tool(tools.METADATA_QUORUM, *first, *added, "add-controller")
     directory_id = (cluster.log_of(3000).parent / "meta.properties").read_text().split("directory.id=")[1].split()[0]
     removed = "--controller-id", "3000", f"--controller-directory-id={directory_id}"
     cluster.tool(tools.METADATA_QUORUM, *first, "remove-controller", *removed)
-    eventually(lambda: read_quorum_state(cluster.log_of(3001)).leader_id == 3001, "3001 leads")
+    until(lambda: read_quorum_state(cluster.log_of(3001)).leader_id == 3001, "3001 leads")
     return cluster
 
 

@@ -2,20 +2,18 @@
 
 import shutil
 import sys
-import time
 from contextlib import closing
 
 import pytest
 
 from pykraft import open_log
 from pykraft.lab.cluster import Lab
-from pykraft.lab.errors import LabError
 from pykraft.lab.process import EventProcess
 from pykraft.lab.readiness import STARTED
-from pykraft.protocol.message import Message
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.testing.replays.replay_handle import Replay, replay
+from tests.support.waiting import eventually
 from tests.toolkit.log.following import follow
 from tests.toolkit.log.samples import CONTROLLER_DATA, DATA
 from tests.with_kafka.kafka.admin_sides import Connection
@@ -62,19 +60,14 @@ def test_a_real_broker_serves_metadata_from_a_recorded_log(lab: Lab) -> None:
 
 def _metadata(port: int) -> MetadataResponseData:
     """Poll the broker's Metadata until it lists every expected topic, and return that response."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        try:
-            with closing(Connection(port)) as connection:
-                response: Message = connection.ask(MetadataRequestData(topics=None), 12, MetadataResponseData)
-        except OSError:
-            response = MetadataResponseData()
-        assert isinstance(response, MetadataResponseData)
-        if {topic.name for topic in response.topics} == set(TOPICS):
-            return response
-        if time.monotonic() > deadline:
-            raise LabError(f"the broker knows only {[topic.name for topic in response.topics]}")
-        time.sleep(0.1)
+
+    def complete() -> MetadataResponseData:
+        with closing(Connection(port)) as connection:
+            response = connection.ask(MetadataRequestData(topics=None), 12, MetadataResponseData)
+        assert {topic.name for topic in response.topics} == set(TOPICS)
+        return response
+
+    return eventually(complete, deadline_s=TIMEOUT_S, retried=(OSError,))
 
 
 @pytest.mark.nightly

@@ -22,7 +22,7 @@ from pykraft.testing import cluster
 from tests.client_libraries.raw_records import batch, produce_request
 from tests.support.profile import MANY_EXAMPLES, seeds
 from tests.support.waiting import until
-from tests.toolkit.log.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
+from tests.toolkit.log.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient
 
 pytestmark = pytest.mark.integration
 SEEDS = seeds(1, nightly=25)
@@ -168,7 +168,12 @@ def test_the_diagnosis_matches_a_random_fault_schedule(seed, tmp_path):
                 with c.inject("kill", broker=key, empty_disk=True):
                     c.wait(lambda image: image.brokers[key].fenced, DEADLINE_S)
                 # As in Kafka, nothing elects a replica whose new directory is assigned after its broker is unfenced.
-                eventually(lambda: client.elect(key, "single") or c.read(leader_of_single) == key, "a leader")
+                until(
+                    lambda: client.elect(key, "single") or c.read(leader_of_single) == key,
+                    "a leader",
+                    deadline_s=DEADLINE_S,
+                    retried=(OSError,),
+                )
             wait_in_sync(c)
         acknowledged = {topic: {each.value for each in writes if each.topic == topic} for topic in TOPICS}
         acknowledged["single"].add(b"first")

@@ -23,7 +23,7 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.testing import cluster, controller
 from tests.support.profile import seeds
 from tests.toolkit.log.disks import write_offsets, write_replica
-from tests.toolkit.log.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
+from tests.toolkit.log.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, until
 
 SEEDS = seeds(2, nightly=25)
 SESSION_MS = 1000
@@ -189,7 +189,7 @@ def test_recovery_after_losing_a_controller_majority_keeps_all_acknowledged_mess
             for topic in sorted(known):
                 run.client.write(1, topic, b"after")
                 new.wait(lambda image, topic=topic: is_in_sync(image.topics_by_name[topic].partitions[0]), DEADLINE_S)
-                stored = eventually(lambda topic=topic: run.client.read(1, topic), f"{topic} has messages")
+                stored = until(lambda topic=topic: run.client.read(1, topic), f"{topic} has messages")
                 assert b"after" in stored
                 assert run.acknowledged[topic] <= stored
             for broker in c.brokers.values():

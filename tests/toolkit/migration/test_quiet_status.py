@@ -23,7 +23,7 @@ from pykraft.toolkit.migration.progress import status_facts, waiting
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.core.migration.procedures.hidden_faults import as_kafka_writes
 from tests.support.raw_request import send_request
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 from tests.toolkit.migration.dual_write import DEADLINE_S, SNAPSHOTS, drop_a_write, dry_run_of, idle_until_a_snapshot
 
 pytestmark = pytest.mark.integration
@@ -168,8 +168,12 @@ def test_records_that_need_no_zookeeper_write_do_not_count_as_dual_write_lag(mig
     m.controller.create_topic("brief")
     m.controller.delete_topic("brief")
     other_write.release()
-    until(lambda: stored_offset() == altered_at, "the config is written", deadline_s=DEADLINE_S)
-    assert lag() == ("on track", 0, altered_at)
+
+    @eventually
+    def _():
+        assert stored_offset() == altered_at
+        assert lag() == ("on track", 0, altered_at)
+
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     assert lag() == ("on track", 0, altered_at)
     assert "by-another-program" in status(m)["dual-write"]["detail"]

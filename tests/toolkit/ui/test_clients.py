@@ -4,8 +4,9 @@ import pytest
 from playwright.sync_api import expect
 
 from pykraft.testing import WaitTimeoutError, cluster
-from tests.chaos.wire import PATIENT, commit, coordinator, produce, until
+from tests.chaos.wire import PATIENT, commit, coordinator, produce
 from tests.support import waiting
+from tests.support.waiting import until
 from tests.toolkit.ui.live_pages import cells, opened, transact
 from tests.toolkit.ui.person import PHONE, follow
 

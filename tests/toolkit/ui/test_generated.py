@@ -25,7 +25,7 @@ from pykraft.transport import BlockingConnection, FrameError
 from tests.chaos import wire
 from tests.support.in_process import run
 from tests.support.profile import MANY_EXAMPLES, seeds
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 from tests.toolkit.ui.live_pages import cells, opened, shown_status, status, summary, transact
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
@@ -38,7 +38,11 @@ FAULTS = {"error": "KAFKA_STORAGE_ERROR"}, {"close": True}, {"error": "NOT_LEADE
 
 def agree(shown, expected, what):
     """Wait until the page shows what the command or the fixture says now."""
-    until(lambda: shown() == expected(), what, lambda: f"{shown()} != {expected()}", deadline_s=60, poll_s=0.2)
+
+    def check():
+        assert shown() == expected(), what
+
+    eventually(check, poll_s=0.2)
 
 
 def new_cluster():
@@ -72,7 +76,7 @@ class Story:
                 return False
             return wire.commit(self.c.broker(coordinator), offset, topic=topic, partition=partition) == "NONE"
 
-        wire.until(is_done)
+        until(is_done)
         self.commits[topic, partition] = offset
 
     def produce(self):
@@ -104,7 +108,7 @@ class Story:
         else:
             self.c.broker(self.down).restart()
             self.down = None
-            wire.until(lambda: self.c.read(is_in_sync))
+            until(lambda: self.c.read(is_in_sync))
 
     def fail_over(self):
         killed = self.c.kill_leader()

@@ -8,9 +8,10 @@ from playwright.sync_api import expect
 
 from pykraft.testing import cluster, kafka_migration
 from pykraft.transport import FrameError
-from tests.chaos.wire import PATIENT, fetch, produce, until
+from tests.chaos.wire import PATIENT, fetch, produce
 from tests.support.command import send, started
 from tests.support.in_process import run
+from tests.support.waiting import until
 from tests.toolkit.ui.live_pages import opened, rule_of
 from tests.toolkit.ui.person import choose, click, follow, write
 

@@ -10,6 +10,7 @@ import sys
 import time
 from collections import Counter
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from functools import partial
 
 from confluent_kafka import KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
@@ -45,10 +46,7 @@ _BROKERS = _SESSIONS | {
     "auto.create.topics.enable": "false",
     "super.users": f"User:{USERS[0]}",
 }
-
-
-def until(condition, what):
-    return waiting.until(condition, what, deadline_s=DEADLINE_S, poll_s=1)
+until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=1)
 
 
 def pykraft(*words):

@@ -1,6 +1,5 @@
 """Helpers for tests that run a real broker against a pykraft controller in the test's own process."""
 
-from functools import partial
 from typing import Any
 
 from pykraft.core.controller.releases import Release
@@ -10,7 +9,6 @@ from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node
 from pykraft.protocol import api
 from pykraft.testing import Controller
-from tests.support import waiting
 
 DEADLINE_S = 60.0
 CONTROLLER_ID = 3000
@@ -19,8 +17,6 @@ LEVELS = {version: Release.from_text(jars.release(version)).metadata_versions[-1
 """The highest metadata.version of each release of Kafka."""
 NIGHTLY_ONLY = frozenset({"4.2.2", "4.3.2"})
 """Further releases on which tests/toolkit/log/test_kafka_tools.py runs with PYKRAFT_PROFILE=nightly."""
-
-until = partial(waiting.until, deadline_s=DEADLINE_S)
 
 
 def partitions(c: Controller, name: str = TOPIC) -> dict[int, PartitionRegistration]:

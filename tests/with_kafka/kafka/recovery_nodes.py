@@ -20,7 +20,7 @@ from pykraft.lab.jvm import jvm_command
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
 from tests.client_libraries.raw_records import batch, fetch, list_offset, produce, values
-from tests.toolkit.log.plain_client import PlainClient, eventually
+from tests.toolkit.log.plain_client import PlainClient, until
 from tests.toolkit.log.recovery_operator import output_of
 
 NODES = 1, 2, 3
@@ -152,7 +152,7 @@ class Nodes:
 
     def write(self, topic, value, key=b"key"):
         records = batch(value, key=key, timestamps_ms=[int(time.time() * 1000)])
-        eventually(lambda: not produce(self.client, topic, records, via=self.leader(topic)).error_code, "a write")
+        until(lambda: not produce(self.client, topic, records, via=self.leader(topic)).error_code, "a write")
 
     def read(self, topic, leader):
         """Fetch the values of all committed records in partition 0 of `topic` from the node `leader`."""
@@ -160,7 +160,7 @@ class Nodes:
         def offset_of(timestamp):
             return list_offset(self.client, topic, timestamp, via=leader).offset
 
-        eventually(lambda: offset_of(-1) >= 0, f"node {leader} leads {topic}")
+        until(lambda: offset_of(-1) >= 0, f"node {leader} leads {topic}")
         offset = offset_of(-2)
         found = []
         while (fetched := fetch(self.client, topic, offset, via=leader)).records:
@@ -185,6 +185,6 @@ class Nodes:
                 self.client.elect(node, topic)
                 return self.client.state(node, topic).leader_id == node
 
-            eventually(leads, f"node {node} is elected for {topic}")
+            until(leads, f"node {node} is elected for {topic}")
             served.append(self.read(topic, node))
         return served

@@ -1,6 +1,5 @@
 """Tests that pykraft allows and denies the same requests as Kafka's StandardAuthorizer, with the same responses."""
 
-import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from ipaddress import ip_address
@@ -19,6 +18,7 @@ from pykraft.protocol.messages.create_partitions_request import CreatePartitions
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.request_header import RequestHeaderData
+from tests.support.waiting import until_equal
 from tests.with_kafka.kafka import authorization_cases as cases
 from tests.with_kafka.kafka.admin_sides import ServedSide
 from tests.with_kafka.kafka.case import CONTROLLER_ID, Case, setting_up
@@ -83,9 +83,7 @@ def _codes(side: ServedSide, case: Case) -> set[int]:
 
 
 def _wait_for(side: ServedSide, case: Case, code: ErrorCode) -> None:
-    deadline = time.monotonic() + IN_FORCE_DEADLINE_S
-    while (seen := _codes(side, case)) != {code}:
-        assert time.monotonic() < deadline, f"{case.name} still answers {seen}"
+    until_equal(lambda: _codes(side, case), {code}, deadline_s=IN_FORCE_DEADLINE_S)
 
 
 @pytest.fixture(scope="module")

@@ -20,7 +20,7 @@ from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.errors import LabError
 from tests.lab.helpers import WORKLOAD_RATE, ensure_metadata_shell, require_whole
-from tests.support import waiting
+from tests.support.waiting import until
 
 DEADLINE_S = 60.0
 CONTROLLER_ID = 3000
@@ -29,8 +29,6 @@ PARTITIONS = 4
 SESSION_MS = 3_000
 SHELL_ATTEMPTS = 5
 SHELL_S_MAX = 60.0
-
-until = partial(waiting.until, deadline_s=DEADLINE_S)
 
 
 @dataclass

@@ -15,7 +15,8 @@ from pykraft.lab.admin import AdminShell
 from pykraft.lab.cluster import Lab
 from pykraft.lab.ports import HOST, free_port
 from tests.faults.migrating_cluster import MigratingCluster
-from tests.with_kafka.kafka.own_process import CONTROLLER_ID, until
+from tests.support.waiting import until
+from tests.with_kafka.kafka.own_process import CONTROLLER_ID
 
 BROKERS = (0, 1)
 DEADLINE_S = 120.0

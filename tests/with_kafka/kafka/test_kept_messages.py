@@ -16,7 +16,7 @@ from pykraft.testing.real_kafka import _format
 from tests.client_libraries.raw_records import batch, produce
 from tests.support.command import started
 from tests.toolkit.log.advised_operator import follow_advice, partition
-from tests.toolkit.log.plain_client import DEADLINE_S, PlainClient, eventually
+from tests.toolkit.log.plain_client import DEADLINE_S, PlainClient, until
 
 pytestmark = pytest.mark.timeout(400)
 GUIDE = Path(__file__).parents[3] / "docs/replay.md"
@@ -37,7 +37,7 @@ class Site:
         self.client = PlainClient({key: each.port for key, each in self.brokers.items()})
         self.client.create(2, "orders", [2, 3], min_isr)
         records = batch(*MESSAGES)
-        eventually(lambda: not produce(self.client, "orders", records, via=2).error_code, "the messages are written")
+        until(lambda: not produce(self.client, "orders", records, via=2).error_code, "the messages are written")
 
     def is_running(self, key):
         return self.brokers[key].is_running
@@ -48,7 +48,7 @@ class Site:
     def stop(self, key):
         if self.is_running(key):
             self.brokers[key].stop()
-        eventually(lambda: open_log(self.log).image().brokers[key].fenced, f"broker {key} is fenced")
+        until(lambda: open_log(self.log).image().brokers[key].fenced, f"broker {key} is fenced")
 
     def copy(self, key):
         for segment in self.brokers[key].folder.glob("data/orders-0/*.log"):

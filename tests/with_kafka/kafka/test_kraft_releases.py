@@ -17,7 +17,8 @@ from pykraft.lab.cluster import Lab, Node
 from pykraft.testing import Controller
 from tests.lab.helpers import WORKLOAD_RATE, require_whole
 from tests.support.profile import chosen
-from tests.with_kafka.kafka.own_process import CONTROLLER_ID, LEVELS, TOPIC, partitions, start_broker, until
+from tests.support.waiting import until, until_equal
+from tests.with_kafka.kafka.own_process import CONTROLLER_ID, LEVELS, TOPIC, partitions, start_broker
 
 SESSION_MS = 3_000
 PARTITIONS = 6
@@ -171,4 +172,4 @@ def test_a_broker_of_a_dynamic_quorum_keeps_working_after_a_controller_restart(
         ):
             shell.call("create_topics", topics=[{"name": "after", "partitions": 1, "replication_factor": 1}])
             until(lambda: partitions(c, "after")[0].leader == 1, "the topic of the new epoch")
-            assert shell.call("describe_features")["finalized"]["kraft.version"] == 1
+            until_equal(lambda: shell.call("describe_features")["finalized"].get("kraft.version"), 1)

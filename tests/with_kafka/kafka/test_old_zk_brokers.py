@@ -15,7 +15,8 @@ from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
 from pykraft.lab.ports import HOST, free_port
 from tests.lab.helpers import WORKLOAD_RATE, require_whole
-from tests.with_kafka.kafka.own_process import CONTROLLER_ID, DEADLINE_S, TOPIC, partitions, until
+from tests.support.waiting import until
+from tests.with_kafka.kafka.own_process import CONTROLLER_ID, DEADLINE_S, TOPIC, partitions
 
 VERSION = "3.4.1"
 PARTITIONS = 4

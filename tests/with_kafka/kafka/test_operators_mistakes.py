@@ -4,7 +4,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from pykraft import open_log
 from pykraft.testing import kafka_cluster
-from tests.toolkit.log.plain_client import DEADLINE_S, PlainClient, eventually
+from tests.toolkit.log.plain_client import DEADLINE_S, PlainClient, until
 
 WEEK_MS = 604_800_000
 
@@ -46,5 +46,5 @@ def test_each_mistake_is_named_and_an_outage_names_its_cause(tmp_path):
         assert open_log(data).diagnose() == []
 
         brokers[3].stop()
-        eventually(lambda: ("offline-partition", "accounts") in found(), "the only replica is gone")
+        until(lambda: ("offline-partition", "accounts") in found(), "the only replica is gone")
         assert "when a reassignment lowered it from 2" in found()["offline-partition", "accounts"]

@@ -17,7 +17,7 @@ from pykraft.lab.facts import read_tree
 from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from tests.support.profile import chosen
-from tests.toolkit.log.plain_client import PlainClient, eventually
+from tests.toolkit.log.plain_client import PlainClient, until
 from tests.toolkit.log.recovery_operator import paste
 from tests.with_kafka.kafka.recovery_nodes import run_printed
 
@@ -155,7 +155,7 @@ def test_recovery_from_a_log_that_is_behind_the_brokers_disks_keeps_all_messages
             client.write(1, topic, b"first")
         for order in [[2, 1], [1, 2]] * 2:
             client.reassign(1, "epochs", order)
-            eventually(lambda: client.elect(1, "epochs") or client.state(1, "epochs").leader_id == order[0], "a move")  # noqa: B023
+            until(lambda: client.elect(1, "epochs") or client.state(1, "epochs").leader_id == order[0], "a move")  # noqa: B023
         client.write(1, "epochs", b"first")
         brokers[2].stop()
         client.write(1, "isr", b"only on 1")
@@ -208,7 +208,7 @@ def test_recovery_keeps_the_intact_copy_of_a_replica_that_was_moving_between_log
             return [image.topics_by_name[each].partitions[0].directory(1) for each in topics]
 
         ids = {each: read_meta_properties(each).directory_id for each in (one, two)}
-        eventually(lambda: {*directories(data)} <= {*ids.values()}, "the log names the directories")
+        until(lambda: {*directories(data)} <= {*ids.values()}, "the log names the directories")
         broker.kill()
         controller.kill()
         whole = []
@@ -287,9 +287,9 @@ def test_recovery_during_a_migration_keeps_all_messages(tmp_path, kafka_class_pa
         def create_and_write(topic):
             client.create(1, topic, [1])
             client.write(1, topic, b"first")
-            eventually(lambda: f"/brokers/topics/{topic}" in read_tree(zookeeper), "the dual write")
+            until(lambda: f"/brokers/topics/{topic}" in read_tree(zookeeper), "the dual write")
 
-        eventually(lambda: "/migration" in read_tree(zookeeper) and offset_in_zookeeper() > 0, "the copy")
+        until(lambda: "/migration" in read_tree(zookeeper) and offset_in_zookeeper() > 0, "the copy")
         shutil.copytree(data, tmp_path / "older")
         create_and_write("during")
         broker.kill()
@@ -299,7 +299,7 @@ def test_recovery_during_a_migration_keeps_all_messages(tmp_path, kafka_class_pa
         assert offset_in_zookeeper() <= found["last_offset"]
         replace_directory(tmp_path / "recovered", data)
         controller.process.start()
-        eventually(lambda: "/brokers/ids/1" not in read_tree(zookeeper), "the end of the broker's session")
+        until(lambda: "/brokers/ids/1" not in read_tree(zookeeper), "the end of the broker's session")
         broker.process.start()
         create_and_write("recovered")
         require_messages(client, 1, "during", b"first")

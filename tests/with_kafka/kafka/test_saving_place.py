@@ -8,7 +8,7 @@ from pykraft.lab import jars, tools
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.ports import HOST, free_port
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
-from tests.toolkit.log.plain_client import PlainClient, eventually
+from tests.toolkit.log.plain_client import PlainClient, until
 
 
 @pytest.mark.nightly
@@ -42,7 +42,7 @@ def test_kafka_keeps_recovery_backup_files_through_a_kill_and_the_deletion_of_th
         node.process.start()
         client.write(1, "orders", b"later")
         client.send(1, DeleteTopicsRequestData(topic_names=["orders"], timeout_ms=30_000), 4)
-        eventually(lambda: not any(data.glob("orders-0*")), "the replica is removed")
+        until(lambda: not any(data.glob("orders-0*")), "the replica is removed")
         node.kill()
         node.process.start()
         client.create(1, "orders", [1])

@@ -15,8 +15,9 @@ from pykraft.server import snapshots
 from pykraft.toolkit.log.files.reader import StoredLog
 from tests.lab.helpers import WORKLOAD_RATE, require_whole
 from tests.support.profile import chosen
+from tests.support.waiting import until
 from tests.with_kafka.kafka.admin_sides import Connection
-from tests.with_kafka.kafka.own_process import CONTROLLER_ID, DEADLINE_S, LEVELS, TOPIC, partitions, start_broker, until
+from tests.with_kafka.kafka.own_process import CONTROLLER_ID, DEADLINE_S, LEVELS, TOPIC, partitions, start_broker
 
 PARTITIONS = 2
 TOPIC_RESOURCE = 2

@@ -12,7 +12,7 @@ import pykraft
 from pykraft.broker.storage.record_batch import encode_batch, stamped
 from pykraft.lab import tools
 from tests.toolkit.log.disks import FUTURE, STRAY, write_epochs
-from tests.toolkit.log.plain_client import eventually
+from tests.toolkit.log.plain_client import until
 from tests.toolkit.log.recovery_operator import output_of, paste, saved_segments
 from tests.with_kafka.kafka.quorum_cluster import facts_when
 from tests.with_kafka.kafka.recovery_nodes import NODES, recovery_nodes, run_printed
@@ -190,7 +190,7 @@ def test_recovery_reports_no_lost_messages_for_a_healthy_cluster_with_retention_
                 if number == 300:
                     nodes.read_from_each_replica(topic)
         for topic in ("by-default", "by-time", "by-size", "table"):
-            eventually(lambda topic=topic: len(nodes.read(topic, nodes.leader(topic))) < 600, f"{topic} has shrunk")
+            until(lambda topic=topic: len(nodes.read(topic, nodes.leader(topic))) < 600, f"{topic} has shrunk")
         nodes.stop(*NODES)
         assert all((disk / ".kafka_cleanshutdown").exists() for node in NODES for disk in nodes.disks[node])
         surveys = [shutil.copy(nodes.survey(node), tmp_path) for node in NODES]

@@ -5,7 +5,6 @@ import shutil
 import pytest
 from msgspec.structs import replace
 
-from pykraft.common.polling import poll
 from pykraft.core.image.model import ZkMigrationState
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
@@ -21,6 +20,7 @@ from pykraft.toolkit.migration.progress.status import StageName, stages
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.port import Create
+from tests.support.waiting import until
 from tests.toolkit.migration.dual_write import DEADLINE_S
 from tests.toolkit.migration.images import broker, image_of
 from tests.toolkit.migration.orchestrator.model_cluster import Cluster
@@ -122,7 +122,7 @@ def test_an_unregistration_that_keeps_getting_not_controller_times_out_with_that
     m.controller.delete_topic("orders")
     m.broker(2).stop()
     plan_brokers(m, 1)
-    assert poll(lambda: m.controller.read(lambda image: image.brokers[2].fenced), DEADLINE_S)
+    until(lambda: m.controller.read(lambda image: image.brokers[2].fenced), "the fencing", deadline_s=DEADLINE_S)
     rule = m.controller.on("UnregisterBroker", error="NOT_CONTROLLER", times=None)
     assert m._stages.run("dual-write", report, 0.5).outcome == "timed-out"
     assert "NOT_CONTROLLER" in lines[-2]

@@ -2,7 +2,6 @@
 
 import threading
 from contextlib import suppress
-from functools import partial
 
 from confluent_kafka import (
     OFFSET_BEGINNING,
@@ -16,8 +15,8 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, ClusterMetadata, NewTopic
 
 from pykraft.common.polling import poll
-from tests.support import waiting
 from tests.support.admin_calls import call_controller
+from tests.support.waiting import until
 
 from .identities import PASSWORD
 
@@ -25,7 +24,6 @@ TOPIC = "orders"
 REPLICAS = [[1, 2], [2, 1]]
 PAUSE_S = 0.2
 DEADLINE_S = 60
-until = partial(waiting.until, deadline_s=DEADLINE_S)
 
 
 def metadata(admin):
