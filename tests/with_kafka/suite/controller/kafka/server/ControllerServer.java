@@ -10,7 +10,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import kafka.network.SocketServer;
 import kafka.raft.KafkaRaftManager;
-import kafka.server.QuotaFactory;
 import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.controller.Controller;
 import org.apache.kafka.metadata.KafkaConfigSchema;
