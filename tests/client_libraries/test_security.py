@@ -256,3 +256,4 @@ def test_a_user_may_do_only_what_an_acl_allows(clients, name, security, user):
         consumer = clients.confluent_consumer(settings)
         consumer.subscribe([name])
         assert consumer.poll(WAIT_S).value() == b"v"
+        consumer.close()  # After the end of the cluster, this would wait for the session timeout.
