@@ -189,7 +189,8 @@ class Listener:
                 return (
                     f"Zookeeper version: {_VERSION}, built on 2024-02-12 22:16 UTC\nLatency min/avg/max: 0/0.0/0\n"
                     f"Received: {self._received}\nSent: {self._sent}\nConnections: {self._connections}\n"
-                    f"Outstanding: 0\nZxid: {self._tree.zxid:#x}\nMode: standalone\nNode count: {len(self._tree.nodes)}\n"
+                    f"Outstanding: 0\nZxid: {self._tree.zxid:#x}\nMode: standalone\n"
+                    f"Node count: {len(self._tree.nodes)}\n"
                 )
         if word not in _WORDS:
             log.warning("The in-memory ZooKeeper does not implement the command %s.", word.decode())
