@@ -103,11 +103,11 @@ class Wire(Gate):
     """The network of one voter process. It delays outgoing requests and drops those across a network partition."""
 
     wants_disk = False
+    is_killed = False
 
     def __init__(self, story, voter):
         super().__init__(self._carry)
         self._story, self._voter = story, voter
-        self.is_killed = False
 
     async def _carry(self, message, deliver):
         if isinstance(message, LeaderChanged | ZooKeeperReads) and self._voter.is_copying:

@@ -236,7 +236,8 @@ def test_the_error_on_windows_suggests_wsl_or_the_container(use):
     windows = "sys.platform = 'win32'; sys.modules['fcntl'] = sys.modules['resource'] = None; del signal.SIGHUP"
     code, output = python("-c", f"import signal, sys, pytest, trio; {windows}; {use}")
     assert code
-    assert all(each in output.splitlines()[-1] for each in ("WSL", "container")), output
+    last = [line for line in output.splitlines() if not line.startswith("lazy import of")][-1]  # Python's own note
+    assert all(each in last for each in ("WSL", "container")), output
 
 
 @pytest.mark.parametrize(("platform", "is_held"), [("linux", True), ("darwin", False)])
