@@ -15,7 +15,7 @@ import pykraft
 
 def compile_all(package: Path = Path(pykraft.__file__).parent) -> None:
     """Compile a copy of the package, pytest, and the installed libraries that they need. Skips what is up to date."""
-    compileall.compile_dir(package, quiet=2)
+    compileall.compile_dir(package, quiet=2, workers=0)
     for library in _libraries():
         for file in library.files or ():
             if file.suffix == ".py" and "tests" not in file.parts:
