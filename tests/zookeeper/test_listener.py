@@ -1,17 +1,23 @@
 """The in-memory ZooKeeper's sessions, limits and refusals, as its network clients see them."""
 
+import errno
 import socket
+import threading
+from concurrent.futures import Future
 from contextlib import closing
 from queue import SimpleQueue
 
 import pytest
+import trio
 from kazoo.client import KazooClient
 from kazoo.protocol import serialization as kazoo
 from kazoo.security import OPEN_ACL_UNSAFE
 
+from pykraft.common.ports import open_listeners
 from pykraft.zookeeper import jute
 from pykraft.zookeeper.errors import NotConnectedError, ZkCode
 from pykraft.zookeeper.fake import listener, requests, sessions, watches
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import GetData
 from tests.support.waiting import until
 
@@ -170,3 +176,74 @@ def test_srvr_reports_the_tree_and_another_command_is_refused_by_name(listening,
     )
     assert command(b"mntr").startswith("mntr is not executed")
     assert "the command mntr" in caplog.text
+
+
+def in_a_thread(call):
+    """Return the future of a call. The thread is a daemon, so a deadlock fails the test instead of hanging it."""
+
+    def run():
+        try:
+            future.set_result(call())
+        except Exception as error:
+            future.set_exception(error)
+
+    future = Future()
+    threading.Thread(target=run, daemon=True).start()
+    return future
+
+
+@pytest.fixture
+def slow_to_listen(monkeypatch):
+    """Opening the port takes several ticks, as on a busy machine. The event says that it has begun."""
+
+    async def slowly(*arguments):
+        has_begun.set()
+        await trio.sleep(3 * listener.TICK_S)
+        return await open_listeners(*arguments)
+
+    has_begun = threading.Event()
+    monkeypatch.setattr(listener, "open_listeners", slowly)
+    return has_begun
+
+
+def test_threads_get_one_open_address_although_the_port_is_slow_to_open(slow_to_listen):
+    def connect():
+        RawClient(address := zookeeper.address).close()
+        return address
+
+    zookeeper = FakeZooKeeper()
+    first = in_a_thread(connect)
+    assert slow_to_listen.wait(WAIT_S)
+    assert in_a_thread(connect).result(WAIT_S) == first.result(WAIT_S)
+    zookeeper.stop_listening()
+
+
+def test_the_holder_of_the_lock_can_restart_zookeeper(slow_to_listen):
+    def restart():
+        with zookeeper.lock:
+            address = zookeeper.address
+            zookeeper.stop()
+            zookeeper.start()
+        RawClient(address).close()
+
+    zookeeper = FakeZooKeeper()
+    in_a_thread(restart).result(WAIT_S)
+    zookeeper.stop_listening()
+
+
+def test_a_start_returns_if_the_port_is_closed_meanwhile(slow_to_listen):
+    (zookeeper := FakeZooKeeper()).stop()
+    assert zookeeper.address
+    start = in_a_thread(zookeeper.start)
+    assert slow_to_listen.wait(WAIT_S)
+    zookeeper.stop_listening()
+    start.result(WAIT_S)
+
+
+def test_a_start_that_finds_the_port_taken_can_be_repeated(listening, connect):
+    port = listening.port
+    listening.stop()
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(OSError, check=lambda e: e.errno == errno.EADDRINUSE):
+        listening.start()
+    listening.start()
+    assert is_alive(connect())

@@ -2,9 +2,10 @@
 
 import logging
 import math
+import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -35,7 +36,7 @@ type _Wishes = trio.MemoryReceiveChannel[tuple[bool, Future[None]]]
 
 
 class Listener:
-    """Listens at `address` until `close`. Raises OSError.
+    """Reserves `address` until `close`, and listens there after `update_port`. Raises OSError.
 
     Every use of `tree` holds `lock`. While `is_running` returns false, no request is handled and no session expires.
     """
@@ -43,11 +44,13 @@ class Listener:
     def __init__(
         self,
         tree: Tree,
-        lock: AbstractContextManager[object],
+        lock: threading.RLock,
         new_id: Callable[[], int],
         is_running: Callable[[], bool],
     ) -> None:
-        self._tree, self._lock, self._is_running = tree, lock, is_running
+        self._tree, self._lock, self._is_running = tree, threading.Condition(lock), is_running
+        self._is_wanted = self._is_closed = False
+        self._change: Future[None] | None = None
         self._sessions, self._connections = Sessions(tree, new_id), 0
         self._received = self._sent = 0
         self._held = HeldPort(HOST, unused_port(HOST))
@@ -57,14 +60,31 @@ class Listener:
         self._thread = NodeThread("zookeeper", partial(trio.run, self._run, started, wishes))
         self._thread.start()
         self._token = started.result()
-        self.accept(is_running())
         with lock:
             tree.on_commit.append(self._sessions.notify)
 
-    def accept(self, is_wanted: bool) -> None:
-        """Begin to accept connections, or to refuse them while the port stays reserved. Raises OSError."""
-        self._token.run_sync_soon(self._wishes.send_nowait, (is_wanted, done := Future[None]()))
-        done.result()
+    def update_port(self) -> None:
+        """Accept connections if the server runs, else refuse them while the port stays reserved. Raises OSError.
+
+        The listener's thread needs the lock, so the wait for that thread releases it, even if the caller holds it.
+        """
+        with self._lock:
+            if self._is_closed or self._thread.is_of_parent:
+                return
+            if self._is_wanted != (is_wanted := self._is_running()):
+                self._is_wanted, self._change = is_wanted, Future()
+                self._change.add_done_callback(self._report)
+                self._token.run_sync_soon(self._wishes.send_nowait, (is_wanted, self._change))
+            if (change := self._change) is not None:
+                self._lock.wait_for(lambda: change.done() or self._is_closed)
+                if change.done() and (error := change.exception()):
+                    if change is self._change:
+                        self._is_wanted, self._change = False, None
+                    raise error
+
+    def _report(self, change: Future[None]) -> None:
+        with self._lock:
+            self._lock.notify_all()
 
     def disconnect(self, *, expire_sessions: bool = False) -> None:
         """Close the connection of every session, and with `expire_sessions` end the session too."""
@@ -75,6 +95,9 @@ class Listener:
 
     def close(self) -> None:
         """End all sessions, and free the port."""
+        with self._lock:
+            self._is_closed = True
+            self._lock.notify_all()
         self._token.run_sync_soon(self._scope.cancel)
         self._thread.join()
         self._held.close()

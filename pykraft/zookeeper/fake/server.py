@@ -128,7 +128,8 @@ class FakeZooKeeper:
             if not self._may_listen:
                 raise NotConnectedError("this ZooKeeper has no address any more, since its cluster has ended")
             self._listener = self._listener or Listener(self.tree, self.lock, self.new_session_id, lambda: self.running)
-            return self._listener.address
+            (listener := self._listener).update_port()
+            return listener.address
 
     def stop_listening(self) -> None:
         """Close the port of `address` for good, and end the sessions of its clients."""
@@ -242,19 +243,19 @@ class FakeZooKeeper:
     def stop(self) -> None:
         """Stop the server: every connection is lost, sessions stay."""
         self.running = False
-        if self._listener is not None:
-            self._listener.disconnect()
-            self._listener.accept(False)
+        if (listener := self._listener) is not None:
+            listener.disconnect()
+            listener.update_port()
         for port in self._ports.copy():
             port.session.update(SessionState.SUSPENDED)
 
     def start(self, *, expire_sessions: bool = False) -> None:
         """Restart the server and reconnect its clients. With `expire_sessions`, they get new sessions."""
-        if self._listener is not None and expire_sessions:
-            self._listener.disconnect(expire_sessions=True)
+        if (listener := self._listener) is not None and expire_sessions:
+            listener.disconnect(expire_sessions=True)
         self.running = True
-        if self._listener is not None:
-            self._listener.accept(True)
+        if (listener := self._listener) is not None:
+            listener.update_port()
         for port in self._ports.copy():
             if expire_sessions:
                 self.expire(port)
