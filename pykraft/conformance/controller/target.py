@@ -249,7 +249,8 @@ class Controller:
         async with AsyncExitStack() as self._exits:
             try:
                 async with self._renewals.running():
-                    with witnessed_by(self._trail.suspects):
+                    # A migration's cases judge ZooKeeper and the brokers, for which no request is at fault.
+                    with witnessed_by((lambda _: ()) if self.settings.zookeeper else self._trail.suspects):
                         yield self.traffic
             except FailedError as failure:
                 self._silence.causes.add(failure.cause)
