@@ -44,7 +44,7 @@ def require_host() -> None:
 def require_importable() -> None:
     """Raise UnsupportedHostError where the nodes' imports would fail with an error that does not name the cause."""
     require_posix()
-    if not _can_poll():
+    if _has_fake_files() or not _can_poll():
         require_host()
 
 
@@ -62,8 +62,12 @@ def _can_poll() -> bool:
     return hasattr(select, "epoll") or hasattr(select, "kqueue")
 
 
+def _has_fake_files() -> bool:
+    return type(os).__module__.startswith("pyfakefs")  # It replaces this module's `os`, too.
+
+
 def _obstacle() -> str | None:
-    if type(os).__module__.startswith("pyfakefs"):  # It replaces this module's `os`, too.
+    if _has_fake_files():
         return "pyfakefs has replaced the file system"
     can_poll = _can_poll()
     if (monkey := sys.modules.get("gevent.monkey")) and (monkey.is_module_patched("threading") or not can_poll):

@@ -184,6 +184,13 @@ def test_recipe(kafka, {fixture}):
     assert CHILD_PROCESS_FIXTURE in (Path(__file__).parents[2] / "docs/test-process.md").read_text()
 
 
+@pytest.mark.parametrize("name", ["controller", "cluster", "kafka_migration", "replay"])
+def test_a_first_import_under_pyfakefs_names_the_cause(name):
+    patch = "from pyfakefs.fake_filesystem_unittest import Patcher; Patcher().setUp()"
+    _, output = python("-c", f"{patch}; from pykraft.testing import {name}")
+    assert "because pyfakefs has" in output, output
+
+
 def test_a_test_with_pyfakefs_passes_beside_a_shared_cluster_that_it_does_not_use(tmp_path):
     source = """
 import pytest
