@@ -30,7 +30,7 @@ from pykraft.cli import controller
 from pykraft.cli.controller.settings import configure
 from pykraft.cli.main import parse
 from pykraft.cli.shared.common import UsageError, run, set_up_logging
-from pykraft.common import collector
+from pykraft.common import collector, imports
 from pykraft.config.properties import LATIN_1, Properties
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.controller.log_lines import kafka_logger
@@ -131,5 +131,6 @@ async def _log_gauges(read: Callable[[], Mapping[str, Mapping[str, object]]]) ->
 
 
 if __name__ == "__main__":
+    imports.defer_all()
     collector.own_process()
     sys.exit(run("controller", partial(_run, sys.argv[1], sys.argv[2:])))

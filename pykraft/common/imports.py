@@ -13,6 +13,8 @@ from typing import Final
 lazy import pkgutil
 lazy from importlib import metadata
 
+from pykraft.common import collector
+
 _INDEXES: Final = "pykraft", "pykraft.testing", "pykraft.cli.main"
 """The modules whose lazy imports only offer other features."""
 
@@ -32,15 +34,20 @@ def skip_version_lookup() -> None:
             metadata.version = look_up
 
 
-def import_ahead(*packages: str, unneeded: Collection[str] = ()) -> None:
-    """Import all that this process has deferred, and the modules of the messages, the records and `packages`.
+def import_ahead(*names: str, unneeded: Collection[str] = ()) -> None:
+    """Import all that this process has deferred, the messages, the records, and the modules or packages `names`.
 
-    Those are imported by name. The lazy imports of the `unneeded` modules and of the standard library stay lazy.
+    Those must not need an extra. The lazy imports of the `unneeded` modules and of the standard library stay lazy.
     """
     if sys.get_lazy_imports() != "all":
         return
-    for package in "pykraft.protocol.messages", "pykraft.protocol.records", *packages:
-        for each in pkgutil.iter_modules(import_module(package).__path__, f"{package}."):
+    with collector.paused():
+        _import_all(names, unneeded)
+
+
+def _import_all(roots: Collection[str], unneeded: Collection[str]) -> None:
+    for root in "pykraft.protocol.messages", "pykraft.protocol.records", *roots:
+        for each in pkgutil.iter_modules(getattr(import_module(root), "__path__", ()), f"{root}."):
             import_module(each.name)
     seen = {*_INDEXES, *unneeded}
     while names := sys.modules.keys() - seen:

@@ -247,7 +247,7 @@ async def _serve(options: argparse.Namespace, config: ControllerConfig, settings
     """Run the controller. Modules for faults, the journal and the UI are imported only if the options need them."""
     is_plain = not (options.faults or options.journal or options.control or options.ui) and options.controllers is None
     if config.zookeeper_connect:
-        import_ahead("pykraft.server", "pykraft.server.handlers", unneeded=[__name__] if is_plain else [])
+        import_ahead("pykraft.server.node", "pykraft.server.handlers", unneeded=[__name__] if is_plain else [])
     if is_plain:
         await run_node(config, settings, emit)
         return

@@ -28,6 +28,7 @@ from pykraft.server.node import Node
 from pykraft.toolkit.ui.clients_view import ClientsView
 from pykraft.toolkit.ui.live_state import QueryRunner, UnansweredError, ask_leader, query_runner
 from pykraft.toolkit.ui.serve import UiEndpoint
+lazy from pykraft.toolkit.ui import relay  # noqa: F401 - queries name its functions, so `import_ahead` must find it
 
 log = logging.getLogger(__name__)
 

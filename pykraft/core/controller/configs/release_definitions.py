@@ -18,6 +18,8 @@ TABLE: Final = Path(__file__).with_suffix(".tsv")
 Its columns are: `broker` or `topic`, name, type, default (after `=`), validator, a broker config's update mode or a
 topic config's synonyms, whether the config is internal, and the releases that have this definition.
 """
+_TEXT: Final = TABLE.read_text("utf-8")
+"""The table is read with this module, so that an upgrade of the package cannot give old code a new table."""
 
 
 class UpdateMode(Enum):
@@ -64,7 +66,7 @@ type Definitions = Mapping[str, ConfigDefinition]
 def definitions(resource: Literal["broker", "topic"], release: Release) -> Definitions:
     """Return every config that a resource has in a release, sorted by name."""
     found, wanted = {}, str(release)
-    for line in TABLE.read_text("utf-8").splitlines():
+    for line in _TEXT.splitlines():
         owner, name, kind, default, check, details, internal, releases = line.split("\t")
         if owner == resource and wanted in releases.split():
             found[name] = ConfigDefinition(
