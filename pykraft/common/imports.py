@@ -17,6 +17,8 @@ from pykraft.common import collector
 
 _INDEXES: Final = "pykraft", "pykraft.testing", "pykraft.cli.main"
 """The modules whose lazy imports only offer other features."""
+_OPTIONAL_LIBRARIES: Final = "gssapi", "jwt", "prometheus_client"
+"""The large libraries that only an option needs. One that is not loaded yet cannot become a mix of releases."""
 
 
 def defer_all() -> None:
@@ -41,8 +43,14 @@ def import_ahead(*names: str, unneeded: Collection[str] = ()) -> None:
     """
     if sys.get_lazy_imports() != "all":
         return
-    with collector.paused():
-        _import_all(names, unneeded)
+    hidden = {name: None for name in _OPTIONAL_LIBRARIES if name not in sys.modules}
+    sys.modules.update(hidden)  # type: ignore[arg-type]  # None makes an import fail.
+    try:
+        with collector.paused():
+            _import_all(names, unneeded)
+    finally:
+        for name in hidden:
+            del sys.modules[name]
 
 
 def _import_all(roots: Collection[str], unneeded: Collection[str]) -> None:

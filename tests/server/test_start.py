@@ -136,7 +136,7 @@ def test_a_controller_with_zookeeper_imports_nothing_once_it_is_ready(tmp_path, 
         trio.run(migrate, ready)
         controller.process.terminate()
         controller.process.wait(DEADLINE_S)  # The end of stdin would kill a launched controller.
-    assert "imports kazoo" in before
+    assert ("imports kazoo" in before, "imports gssapi" in before) == (True, False)
     assert re.findall("imports .*", controller.stderr.removeprefix(before)) == []
 
 
