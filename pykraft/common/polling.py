@@ -12,6 +12,13 @@ import trio
 from pykraft.common import real_time
 
 POLL_INTERVAL_S: Final = 0.05
+FIRST_PAUSE_S: Final = 0.002
+"""The first pause of a poll. Each further one is twice as long, up to the interval."""
+
+
+def _next_pause_s(previous_s: float, probe_s: float, interval_s: float) -> float:
+    """Return a pause that is no shorter than its probe, so that costly probes do not follow each other more closely."""
+    return min(max(FIRST_PAUSE_S, 2 * previous_s, probe_s), interval_s)
 
 
 def is_true(result: object, error: type[Exception] = TypeError) -> bool:
@@ -35,10 +42,13 @@ def poll[T](
 
     `probe` is called at least once, and once more at the deadline. The caller decides what a timeout means.
     """
-    deadline_s = real_time.monotonic() + timeout_s
-    while not until(result := probe()) and (left_s := deadline_s - real_time.monotonic()) > 0:
-        real_time.sleep(min(interval_s, left_s))
-    return result
+    deadline_s, pause_s = real_time.monotonic() + timeout_s, 0.0
+    while True:
+        begun_s, result = real_time.monotonic(), probe()
+        if until(result) or (left_s := deadline_s - (now_s := real_time.monotonic())) <= 0:
+            return result
+        pause_s = _next_pause_s(pause_s, now_s - begun_s, interval_s)
+        real_time.sleep(min(pause_s, left_s))
 
 
 def wait_cancellably(changed: threading.Condition, condition: Callable[[], object], timeout_s: float | None) -> None:
@@ -59,9 +69,10 @@ async def async_poll[T](
     interval_s: float = POLL_INTERVAL_S,
 ) -> T:
     """Like `poll`, on trio's clock. A running `probe` is not cancelled at the deadline."""
-    deadline_s = trio.current_time() + timeout_s
+    deadline_s, pause_s = trio.current_time() + timeout_s, 0.0
     while True:
-        result = await probe()
+        begun_s, result = trio.current_time(), await probe()
         if until(result) or (left_s := deadline_s - trio.current_time()) <= 0:
             return result
-        await trio.sleep(min(interval_s, left_s))
+        pause_s = _next_pause_s(pause_s, trio.current_time() - begun_s, interval_s)
+        await trio.sleep(min(pause_s, left_s))

@@ -1,5 +1,6 @@
-from itertools import count
+from itertools import count, pairwise
 
+import pytest
 import trio
 
 from pykraft.common.polling import async_poll, poll
@@ -17,5 +18,17 @@ async def test_async_poll_probes_a_last_time_at_the_deadline(autojump_clock):
     async def now():
         return trio.current_time()
 
-    assert await async_poll(now, 10, until=lambda time_s: time_s >= 6, interval_s=3) == 6
-    assert await async_poll(now, 10, until=lambda _: False, interval_s=3) == 16
+    assert await async_poll(now, 10, until=lambda _: False, interval_s=3) == 10
+
+
+@pytest.mark.parametrize(("probe_s", "pauses_ms"), [(0, [2, 4, 8, 10, 10]), (0.007, [7, 10, 10, 10, 10])])
+async def test_the_pauses_begin_as_short_as_the_probe_and_double_up_to_the_interval(autojump_clock, probe_s, pauses_ms):
+    times_s = []
+
+    async def probe():
+        times_s.append(trio.current_time())
+        await trio.sleep(probe_s)
+        return len(times_s) > len(pauses_ms)
+
+    await async_poll(probe, 60, interval_s=0.01)
+    assert [round(1000 * (later - earlier - probe_s)) for earlier, later in pairwise(times_s)] == pauses_ms
