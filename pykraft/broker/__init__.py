@@ -15,6 +15,9 @@ A Produce request takes this way:
 4. With acks=all, the response waits in `purgatory` for the high watermark. If a follower lags,
    `replication.replica_reports` sends AlterPartition, and the controller shrinks the ISR.
 
+Outside KRaft mode, `control_requests` takes the place of the metadata log, and the migration's fixture supplies the
+parts that need ZooKeeper.
+
 `groups` has the classic groups and those of KIP-848, and `transactions` the transaction coordinator. Both keep their
 state in internal topics, through the shards, writes and timers of `coordinator`. `client_quotas` throttles clients, and
 `patterns` matches their regular expressions in linear time.

@@ -213,7 +213,7 @@ class SimulatedBroker(Explained):
 
     def begin_shutdown(self) -> None:
         """Begin a controlled shutdown, after which `serve` returns. From another thread, call `shut_down` instead."""
-        self._server.lifecycle.begin_shutdown()
+        self._server.begin_shutdown()
 
     # -- from any thread -----------------------------------------------------------------------------------------
 

@@ -1,8 +1,9 @@
 """The part of an in-memory broker that serves clients: assembles replicas, replication and the handlers in `apis`."""
 
-from collections.abc import Mapping
+import math
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 import trio
 
@@ -22,6 +23,7 @@ from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.replication.replica_reports import alter_isrs
 from pykraft.broker.settings import broker_config, with_layout
 from pykraft.broker.state import BrokerState, known_release
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.controller.releases import Release
 from pykraft.core.image.metadata_version import KRAFT_VERSION
 from pykraft.core.image.model import TopicPartition
@@ -43,6 +45,17 @@ _FEATURES_FROM_LEVEL_0_SINCE: Final = 4
 
 Source: ApiVersionsResponse.json.
 """
+
+
+class ZooKeeperMode(Protocol):
+    """What one incarnation of a broker outside KRaft mode has in place of the metadata log and the KRaft controller."""
+
+    @property
+    def forwarder(self) -> Forwarder:
+        """Takes admin requests, topic creations and requests for producer ids to whoever carries them out."""
+
+    def follow(self, services: BrokerServices) -> None:
+        """Begin to supply the broker's metadata and the states of its replicas, and to report its ISR changes."""
 
 
 class ClientService:
@@ -71,23 +84,40 @@ class ClientService:
         """The broker's `controller.quorum.voters`, if the controllers' ids are known."""
         self._broker, self._properties = broker, properties
         self._flushed: dict[TopicPartition, int] = {}
-        broker.rack = config.properties.get("broker.rack", broker.rack)
-        if "broker.heartbeat.interval.ms" in config.properties:
-            broker.heartbeat_interval_s = config.broker_heartbeat_interval_ms / 1000
+        self._zookeeper_mode: Callable[[], ZooKeeperMode] | None = None
         # Clients wait for this broker, so it has to notice soon that the active controller has changed.
         channel.request_timeout_s = config.controller_quorum_request_timeout_ms / 1000
         metadata_fetcher.voters = {}
         if config.metadata_max_idle_interval_ms == 0:
             metadata_fetcher.extra_wait_ms = IDLE_METADATA_WAIT_MS
-        listener.network.request_bytes_max = config.socket_request_max_bytes
         if "listeners" in config.properties:
             listener.securities = set_up_listeners(broker, config)
-        if (idle_ms := config.properties.integer("connections.max.idle.ms", -1)) > 0:
-            listener.idle_s_max = idle_ms / 1000
+        self._apply(config)
+
+    def _apply(self, config: ControllerConfig) -> None:
+        broker, listener = self._broker, self.listener
+        broker.rack = config.properties.get("broker.rack", broker.rack)
+        if "broker.heartbeat.interval.ms" in config.properties:
+            broker.heartbeat_interval_s = config.broker_heartbeat_interval_ms / 1000
+        listener.network.request_bytes_max = config.socket_request_max_bytes
+        idle_ms = config.properties.integer("connections.max.idle.ms", -1)
+        listener.idle_s_max = idle_ms / 1000 if idle_ms > 0 else math.inf
+        listener.wait_ready = trio.lowlevel.checkpoint if broker.is_zk_broker else self.lifecycle.wait_unfenced
         if not broker.is_zk_broker:
-            listener.wait_ready = lifecycle.wait_unfenced
             listener.handlers.clear()
         listener.handlers[ApiKey.API_VERSIONS] = partial(api_versions_with_features, broker, listener)
+
+    def switch(self, config: ControllerConfig, zookeeper_mode: Callable[[], ZooKeeperMode] | None) -> None:
+        """Give a stopped broker another configuration and mode. It keeps its records. Raises ConfigError.
+
+        `zookeeper_mode` is called in the broker's thread at each start, and is None for KRaft mode.
+        """
+        broker = self._broker
+        broker.release, broker.kind = known_release(broker.release), "kraft" if zookeeper_mode is None else "zookeeper"
+        broker.zk_image, self.config, self._zookeeper_mode = None, config, zookeeper_mode
+        self.replicas.reconfigure(config)
+        self.forwarder = Forwarder(self.channel, broker.release)
+        self._apply(config)
 
     @property
     def is_healthy(self) -> bool:
@@ -103,24 +133,29 @@ class ClientService:
             self.log_dirs.offline,
             self.listener.faults.current is not HEALTHY,
         )
-        return broker.running and not broker.fenced and not any(faults)
+        return broker.is_serving and not any(faults)
 
     def start(self, nursery: trio.Nursery) -> None:
         """Start one incarnation of the broker, before it fetches metadata or accepts connections."""
         broker, replicas = self._broker, self.replicas
-        if not broker.is_zk_broker:
+        mode = None if self._zookeeper_mode is None else self._zookeeper_mode()
+        if broker.has_own_image:
             replicas.stop()
         self._flushed = {key: each.log.end_offset for key, each in replicas.partitions.items()}
         config = with_layout(self.config, broker, len(self.log_dirs.ids), self.voters)
-        services = self.services = BrokerServices(broker, config, replicas, self.forwarder, self.log_dirs, nursery)
+        forwarder = self.forwarder if mode is None else mode.forwarder
+        services = self.services = BrokerServices(broker, config, replicas, forwarder, self.log_dirs, nursery)
         for part in starting_parts():
             services.part(part)
         for security in self.listener.securities.values():
             services.subscribe(security.update)
-        broker.metadata_log.subscriber = services.publish
         self.lifecycle.on_registered = broker.metadata_log.publish
         self.listener.dispatcher = Dispatcher(services)
         nursery.start_soon(self.replica_fetcher.run)
+        if mode is not None:
+            mode.follow(services)
+            return
+        broker.metadata_log.subscriber = services.publish
         nursery.start_soon(self.channel.keep_connected, partial(alter_isrs, broker, self.channel, replicas))
         if self.log_dirs.needs_assignments:
             nursery.start_soon(self.channel.keep_connected, self.log_dirs.assign)
@@ -156,6 +191,9 @@ async def api_versions_with_features(
     if not is_valid(request, version):
         return ApiVersionsResponseData(ErrorCode.INVALID_REQUEST)
     response, log = await listener.api_versions(request, version), broker.metadata_log
+    if broker.zk_image is not None:  # Kafka finalizes no feature in ZooKeeper mode.
+        response.zk_migration_ready = broker.knows_quorum
+        return response
     response.supported_features = [
         SupportedFeatureKey(each.name, each.min_version, each.max_version)
         for each in Release.from_text(broker.release).features

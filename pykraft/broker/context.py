@@ -58,7 +58,7 @@ class BrokerServices:
     @property
     def image(self) -> MetadataImage:
         """The broker's current metadata image. Loading a snapshot replaces it with a new object."""
-        return self.broker.metadata_log.image
+        return self.broker.image
 
     def controller_id(self, alive: Collection[int], *, may_draw: bool) -> int:
         """Return the id of the broker to which clients are to send their admin requests."""
@@ -66,9 +66,6 @@ class BrokerServices:
         if broker.is_zk_broker and not metadata.has_kraft_controller:
             return metadata.controller_id
         return controller_id(alive, broker.broker_id, broker.draw_controller if may_draw else None)
-
-    def admit(self, context: ClientContext) -> None:
-        """Raise ApiError if the broker does not serve this request. A broker with records serves all."""
 
     def setting(self, key: str) -> str | None:
         """Return the value of a broker config: the dynamic one, else the static one, else Kafka's default."""
@@ -98,11 +95,15 @@ class BrokerServices:
             self.authorizer.load(image)
         else:
             self.authorizer.update(image, delta)
+        if not self.broker.is_zk_broker and (delta is None or not delta.is_empty):
+            self.replicas.on_metadata(image, delta)
+        self.announce(delta)
+
+    def announce(self, delta: MetadataDelta | None) -> None:
+        """Tell the subscribers of a change that the image and the replicas have already."""
         if delta is None or not delta.is_empty:
-            if not self.broker.is_zk_broker:
-                self.replicas.on_metadata(image, delta)
             for subscriber in self._subscribers:
-                subscriber(image, delta)
+                subscriber(self.image, delta)
         self.metadata_changed.notify()
 
 

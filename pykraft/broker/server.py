@@ -1,7 +1,7 @@
 """Assembles an in-memory broker from its components, and runs its incarnations."""
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Final, NoReturn
 
@@ -31,10 +31,6 @@ class BrokerServer:
         self.channel = ControllerChannel(state)
         self.lifecycle = BrokerLifecycle(state, self.channel)
         self.clients: ClientService | None = None
-        self.keep_isrs: Callable[[], Awaitable[None]] | None = None
-        """An optional task that updates ISRs on a broker that serves no clients. Without it, the test updates them."""
-        self.start_admin: Callable[[trio.Nursery], None] | None = None
-        """An optional function that adds the admin APIs to each incarnation of a broker without `clients`."""
         self.scope = trio.CancelScope()
         """Cancelling this scope kills the running incarnation."""
         self.loop: BackgroundLoop | None = None
@@ -78,12 +74,10 @@ class BrokerServer:
                 async with trio.open_nursery() as nursery:
                     if self.clients is not None:
                         self.clients.start(nursery)
-                    elif self.keep_isrs is not None:
-                        nursery.start_soon(self.keep_isrs)
-                    if self.start_admin is not None:
-                        self.start_admin(nursery)
                     nursery.start_soon(self.listener.serve)
                     task_status.started()
+                    if not self.state.knows_quorum:
+                        await trio.sleep_forever()
                     if self.state.fetches:
                         nursery.start_soon(self._fetcher.run)
                     await self.lifecycle.run()
@@ -91,6 +85,14 @@ class BrokerServer:
         finally:
             self.state.running = False
             self.state.notify()
+
+    def begin_shutdown(self) -> None:
+        """Begin a controlled shutdown. Under ZooKeeper's controller the broker and its session end at once."""
+        state = self.state
+        if state.zk_image is not None and not (state.knows_quorum and state.zk_replicas.metadata.has_kraft_controller):
+            self.scope.cancel()
+        else:
+            self.lifecycle.begin_shutdown()
 
     async def serve_in_group(self, task_status: trio.TaskStatus[None]) -> None:
         """Like `serve`, but an error goes to `failure` and leaves the other brokers of the thread running.

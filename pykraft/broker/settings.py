@@ -229,9 +229,9 @@ def _log_directories(properties: KafkaConfig, count: int) -> Sequence[str]:
 def _quorum_settings(properties: KafkaConfig, broker: BrokerState, voters: str) -> dict[str, str]:
     """Return the settings with which a Kafka broker would connect to the controllers.
 
-    The result is empty if `properties` already has controller.listener.names.
+    The result is empty if `properties` already has controller.listener.names, or the broker knows no quorum.
     """
-    if "controller.listener.names" in properties:
+    if "controller.listener.names" in properties or not broker.knows_quorum:
         return {}
     own_protocols = (f"{own.name}:{broker.listener_setup.protocol_of(own.name).name}" for own in broker.endpoints())
     protocols = properties.get(PROTOCOL_MAP) or ",".join(own_protocols)

@@ -10,6 +10,7 @@ from pykraft.broker.endpoints import ListenerAddress, ListenerSetup
 from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.broker.wakeup import Wakeup
 from pykraft.common.address import HostPort
 from pykraft.core.controller.releases import Release
 from pykraft.core.image.detached import detached
@@ -93,6 +94,12 @@ class BrokerState:
     """Whether the broker was cut off from the controller or skipped heartbeats since it last had a successful one."""
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
+    zk_image: MetadataImage | None = field(init=False, default=None, repr=False)
+    """The metadata with which a broker of a migration serves clients outside KRaft mode."""
+    knows_quorum: bool = field(init=False, default=True)
+    """False for a broker in ZooKeeper mode without the migration's settings, which contacts no KRaft controller."""
+    link_changed: Wakeup = field(init=False, default_factory=Wakeup, repr=False)
+    """Notified in the broker's thread when `is_cut_off` or `is_metadata_stale` changes."""
     listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
     before_markers: list[Callable[[str], Awaitable[None]]] = field(init=False, default_factory=list, repr=False)
     """Hooks that are awaited with the transactional id after PrepareCommit, before the markers are sent."""
@@ -119,6 +126,24 @@ class BrokerState:
     def is_zk_broker(self) -> bool:
         """Whether the broker is in ZooKeeper mode."""
         return is_zookeeper_mode(self.kind)
+
+    @property
+    def image(self) -> MetadataImage:
+        """The metadata with which the broker serves clients. Loading a snapshot replaces it with a new object."""
+        return self.metadata_log.image if self.zk_image is None else self.zk_image
+
+    @property
+    def has_own_image(self) -> bool:
+        """Whether `image` is the metadata of the broker's mode.
+
+        It is not for a ZooKeeper-mode broker outside `kafka_migration`, whose owner handles the control requests.
+        """
+        return self.zk_image is not None or not self.is_zk_broker
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the broker runs and is unfenced or, outside KRaft mode, has been told that it is alive."""
+        return self.running and (not self.fenced if self.zk_image is None else self.broker_id in self.zk_image.brokers)
 
     @property
     def address(self) -> str:

@@ -164,7 +164,7 @@ class Recorder:
     @staticmethod
     def _topic(exchange: Exchange, name: str, topic_id: bytes) -> tuple[str, bytes] | None:
         """Look up a topic by name or id, and return its name and id; None for an unknown or internal topic."""
-        image = exchange.broker.metadata_log.image
+        image = exchange.broker.image
         topic = image.topics_by_name.get(name) if name else image.topics_by_id.get(topic_id)
         return None if topic is None or topic.name in INTERNAL_TOPICS else (topic.name, topic.id)
 
@@ -377,7 +377,7 @@ class Recorder:
             self.heard_s[sender] = max(self.heard_s.get(sender, 0), self._epoch_s + exchange.arrived_s)
 
     def _on_offset_fetch(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        topics = exchange.broker.metadata_log.image.topics_by_id
+        topics = exchange.broker.image.topics_by_id
         if response is not None:
             self._starts.on_offset_fetch(
                 client, request, response, lambda id_: topics[id_].name if id_ in topics else ""

@@ -21,6 +21,8 @@ SASL_SETTINGS = {
 TOKEN_SETTINGS = {"delegation.token.secret.key": "secret-of-the-lab"}
 AUTHORIZER_SETTINGS = {"super.users": "User:ANONYMOUS", "allow.everyone.if.no.acl.found": "true"}
 
+GROUP_SETTINGS = {"offsets.topic.num.partitions": "4", "group.initial.rebalance.delay.ms": "0"}
+
 Config = Mapping[str, object]
 
 
@@ -96,10 +98,9 @@ class NodeConfigs:
             "listeners": listeners,
             "advertised.listeners": listeners,
             "offsets.topic.replication.factor": 1,
-            "offsets.topic.num.partitions": 4,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.min.isr": 1,
-            "group.initial.rebalance.delay.ms": 0,
+            **GROUP_SETTINGS,
             "log.cleaner.dedupe.buffer.size": CLEANER_BUFFER_BYTES,
             **(SASL_SETTINGS if self.sasl else {}),
             **self.common(),

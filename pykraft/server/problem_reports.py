@@ -29,7 +29,8 @@ def reporting_differences(config: ControllerConfig, emit: Emit) -> DifferencePol
         name = difference.label
         consequence = difference.value.consequence
         if difference is not Difference.OTHER_SPELLING or subject not in logged_spellings:
-            log.warning(_AVOIDED, subject, consequence, name)
+            is_expected = config.is_in_test_migration and difference.value.is_ordinary
+            log.log(logging.INFO if is_expected else logging.WARNING, _AVOIDED, subject, consequence, name)
         if difference is Difference.OTHER_SPELLING:
             logged_spellings.add(subject)
         emit("kafka_problem_avoided", problem=name, subject=subject, consequence=consequence)

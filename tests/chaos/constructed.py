@@ -26,7 +26,7 @@ NAME, KEY = ("t", 0), TopicPartition(ID, 0)
 IMAGE = SimpleNamespace(
     topics_by_name={"t": SimpleNamespace(name="t", id=ID), "orders": SimpleNamespace(name="orders", id=b"o" * 16)}
 )
-BROKER = SimpleNamespace(broker_id=1, metadata_log=SimpleNamespace(image=IMAGE))
+BROKER = SimpleNamespace(broker_id=1, image=IMAGE)
 SILENCE = "no response"
 
 

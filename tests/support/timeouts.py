@@ -8,7 +8,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
+from pykraft.testing.clusters.cluster_layout import session_timers
 from pykraft.testing.controllers import quorum_handle, start
+from pykraft.testing.migration import start as migration_start
 
 LONG_MS = 120_000
 ELECTION = {"controller_quorum_election_timeout_ms": 1000}
@@ -29,8 +31,16 @@ def timeouts_of(item):
         with patch.dict(quorum_handle.QUICK, FAILOVER):
             yield
     else:
-        with patch.dict(quorum_handle.QUICK, STEADY), patch.object(start, "_config", _with_long_session):
+        with (
+            patch.dict(quorum_handle.QUICK, STEADY),
+            patch.object(start, "_config", _with_long_session),
+            patch.object(migration_start, "session_timers", _long_timers),
+        ):
             yield
+
+
+def _long_timers(settings):
+    return session_timers({"broker.session.timeout.ms": str(LONG_MS)} | settings)
 
 
 def _with_long_session(release, node_id, zookeeper, overrides, config=start._config):

@@ -208,7 +208,7 @@ def _check_partition(context: ClientContext, topic: str, index: int) -> None:
     if context.injected_error(topic, index) not in AFTER_APPEND:
         context.check_injected(topic, index)
     context.check_topic_operation(AclOperation.WRITE, topic)
-    if not services.broker.is_zk_broker and services.replicas.state_of(topic, index) is None:
+    if services.broker.has_own_image and services.replicas.state_of(topic, index) is None:
         raise default_error(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 

@@ -8,7 +8,6 @@ from typing import Any, Final
 import trio
 
 from pykraft.broker.state import BrokerState, SimulatedBrokerError
-from pykraft.broker.wakeup import Wakeup
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
 from pykraft.client.metadata_log import FetchError
 from pykraft.core.log.errors import CorruptBatchError
@@ -57,18 +56,18 @@ class ControllerChannel:
         self._broker = broker
         self._versions = NodeApiVersions()
         self._connections: set[trio.CancelScope] = set()
-        self._reconnected = Wakeup()
 
     def cut_off(self) -> None:
         """Close all connections to the controller, and open none until `reconnect`."""
         self._broker.is_cut_off = self._broker.has_missed_metadata = self._broker.has_been_away = True
         for connection in self._connections:
             connection.cancel()
+        self._broker.link_changed.notify()
 
     def reconnect(self) -> None:
         """Allow connections to the controller again after `cut_off`."""
         self._broker.is_cut_off = False
-        self._reconnected.notify()
+        self._broker.link_changed.notify()
 
     async def keep_connected(self, use: Callable[[Connection], Awaitable[None]], client_id: str | None = None) -> None:
         """Connect to the controller and call `use`; on a connection error, back off, reconnect and call it again."""
@@ -94,8 +93,8 @@ class ControllerChannel:
     async def connect(self, client_id: str | None = None) -> AsyncIterator[Connection]:
         """Open one connection and send ApiVersions. Raises one of CONNECTION_ERRORS."""
         broker = self._broker
-        while broker.is_cut_off:
-            await self._reconnected.wait()
+        while broker.is_cut_off or not broker.knows_quorum:
+            await broker.link_changed.wait()
         version = release_apis(broker.release)[ApiKey.API_VERSIONS].max_version
         software = "apache-kafka-java", broker.release
         with trio.CancelScope() as scope:

@@ -44,6 +44,9 @@ class Forwarder:
         self._channel = channel
         self.forwardable = FORWARDABLE.intersection(Release.from_text(release).apis)
 
+    def admit(self, key: ApiKey) -> None:
+        """Raise ApiError if the broker does not serve an API at this moment. A broker in KRaft mode serves all."""
+
     def version(self, key: ApiKey) -> int | None:
         """Return the highest version in which an API can be forwarded, or None if it cannot."""
         return self._channel.usable_version(key) if key in self.forwardable else None

@@ -7,7 +7,6 @@ import trio
 from pykraft.broker.controller_client.channel import BACKOFF_S_MIN, CONNECTION_ERRORS, ControllerChannel
 from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.state import BrokerState, SimulatedBrokerError
-from pykraft.broker.wakeup import Wakeup
 from pykraft.client import metadata_log
 from pykraft.common import real_time
 from pykraft.protocol.api import ApiKey
@@ -35,12 +34,11 @@ class MetadataFetcher:
         self._followed_epoch = -1
         self._elected_epoch = -1
         """The highest epoch in which a Fetch response has reported a leader. It can be ahead of the local log."""
-        self._resumed = Wakeup()
 
     def pause(self, *, is_paused: bool) -> None:
         """Pause or resume following the metadata log. A pause also holds back the response to a Fetch in flight."""
         self._broker.is_metadata_stale = is_paused
-        self._resumed.notify()
+        self._broker.link_changed.notify()
 
     async def run(self) -> None:
         """Fetch until cancelled."""
@@ -67,7 +65,7 @@ class MetadataFetcher:
             metadata_log.set_replica(request, version, broker.broker_id)
             response = await self._channel.send(connection, request, version, wait_s=self.extra_wait_ms / 1000)
             while broker.is_metadata_stale:
-                await self._resumed.wait()
+                await broker.link_changed.wait()
             partition = metadata_log.fetched_partition(response)
             if partition.current_leader.leader_id >= 0:  # A candidate that is cut off can be ahead of the leader.
                 self._elected_epoch = max(self._elected_epoch, partition.current_leader.leader_epoch)

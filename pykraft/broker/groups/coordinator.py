@@ -57,11 +57,14 @@ class GroupCoordinator:
             for shard in self._shards:
                 shard.on_topics_changed(changed)
         removed = set() if delta is None else {each.name for each in delta.topics.values() if each.removed is not None}
+        is_whole = not self._services.broker.is_zk_broker  # A broker in ZooKeeper mode may have missed a topic.
+
+        def is_deleted(name: str) -> bool:
+            return name in removed or (is_whole and name not in image.topics_by_name)
+
         if removed or delta is None:
             for shard in self._shards:
-                delete_topics(
-                    shard, lambda name: name in removed or name not in image.topics_by_name, is_certain=bool(removed)
-                )
+                delete_topics(shard, is_deleted, is_certain=bool(removed))
 
 
 def authorized_shard(context: ClientContext, operation: AclOperation, group_id: str, *, needs_id: bool = True) -> Shard:

@@ -1,6 +1,7 @@
 """What UpdateMetadata has told a broker in ZooKeeper mode; no IO. Source: ZkMetadataCache.scala."""
 
-from collections.abc import Mapping
+from itertools import count
+from typing import Final
 
 import msgspec
 
@@ -9,15 +10,19 @@ from pykraft.core.migration.propagator import LEADER_DURING_DELETE
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
+_numbers: Final = count()
+
 
 class ZkMetadata(msgspec.Struct, frozen=True):
     """The live brokers, the topics and the controller. The value never changes, so that any thread can read it."""
 
-    brokers: Mapping[int, BrokerRegistration] = {}
-    topics: Mapping[str, TopicImage] = {}
-    topics_by_id: Mapping[Uuid, TopicImage] = {}
+    brokers: dict[int, BrokerRegistration] = {}
+    topics: dict[str, TopicImage] = {}
+    topics_by_id: dict[Uuid, TopicImage] = {}
     controller_id: int = -1
     has_kraft_controller: bool = False
+    number: int = -1
+    """The number of the request among those that all brokers of the process have applied."""
 
     def updated(self, request: UpdateMetadataRequestData) -> ZkMetadata:
         """Return the metadata after a request. A topic with a new id loses the partitions of the old one."""
@@ -37,7 +42,7 @@ class ZkMetadata(msgspec.Struct, frozen=True):
             if partitions:
                 topics[sent.topic_name] = by_id[sent.topic_id] = TopicImage(sent.topic_name, sent.topic_id, partitions)
         brokers = {each.id: live_broker(each) for each in request.live_brokers}
-        return ZkMetadata(brokers, topics, by_id, request.controller_id, request.is_kraft_controller)
+        return ZkMetadata(brokers, topics, by_id, request.controller_id, request.is_kraft_controller, next(_numbers))
 
 
 def live_broker(broker: UpdateMetadataBroker) -> BrokerRegistration:

@@ -29,17 +29,17 @@ class SimulatedReplicas:
     """Applies LeaderAndIsr, UpdateMetadata and StopReplica.
 
     `partitions` has the latest state of each replica by (topic, partition). `logs` has the topic id of each replica on
-    the disk, which outlasts a restart. `metadata` is what UpdateMetadata has told the broker. `on_change` gets the
-    topic id, the partition's number and its new state, which is None for a removed replica. `rules` validates each
-    request; if it is None, every request is accepted.
+    the disk, which outlasts a restart. `metadata` is what UpdateMetadata has told the broker. `on_change` gets a
+    replica's name, its topic id and its new state, which is None for a removed replica. `on_stop` is called for a
+    replica that is stopped but kept. `rules` validates each request; if it is None, every request is accepted.
     """
 
     def __init__(self, rules: ReplicaRules | None = None, logs: dict[PartitionName, Uuid] | None = None) -> None:
         self.partitions: dict[PartitionName, LeaderAndIsrPartitionState] = {}
         self.metadata = ZkMetadata()
         self.logs = logs or {}
-        self.on_change: Callable[[Uuid, int, LeaderAndIsrPartitionState | None], None] = lambda *_: None
-        self.has_kraft_controller = False
+        self.on_change: Callable[[PartitionName, Uuid, LeaderAndIsrPartitionState | None], None] = lambda *_: None
+        self.on_stop: Callable[[PartitionName, Uuid], None] = lambda *_: None
         self._rules = rules
 
     @property
@@ -51,17 +51,13 @@ class SimulatedReplicas:
     def apply(self, request: ControlRequest, version: int) -> Message:
         """Apply a request, and return the response of a healthy broker."""
         error = ErrorCode.NONE if self._rules is None else self._rules.admit(request)
-        response: Message
         match request:
             case LeaderAndIsrRequestData():
-                response = self._leader_and_isr(request, version, error)
+                return self._leader_and_isr(request, version, error)
             case UpdateMetadataRequestData():
-                response = UpdateMetadataResponseData(error) if error else self._update_metadata(request)
+                return UpdateMetadataResponseData(error) if error else self._update_metadata(request)
             case StopReplicaRequestData():
-                response = StopReplicaResponseData(error) if error else self._stop_replica(request)
-        if not error:
-            self.has_kraft_controller = request.is_kraft_controller
-        return response
+                return StopReplicaResponseData(error) if error else self._stop_replica(request)
 
     def _replaces_all(self, request: LeaderAndIsrRequestData | UpdateMetadataRequestData) -> bool:
         return self._rules is not None and self._rules.knows_full_requests and request.type == RequestType.FULL
@@ -96,12 +92,12 @@ class SimulatedReplicas:
         if self._rules is not None:
             held = self.partitions.get(key)
             error = self._rules.state_error(state, topic_id, held, self.logs.get(key))
-            if error or (held is not None and state.partition_epoch < held.partition_epoch):
+            if error or state == held or (held is not None and state.partition_epoch < held.partition_epoch):
                 return error
         if self.logs.get(key, topic_id) != topic_id:
             self._remove(key)
         self.logs[key], self.partitions[key] = topic_id, state
-        self.on_change(topic_id, state.partition_index, state)
+        self.on_change(key, topic_id, state)
         return ErrorCode.NONE
 
     def _remove_strays(self, request: LeaderAndIsrRequestData) -> None:
@@ -121,10 +117,12 @@ class SimulatedReplicas:
                 error = 0 if rules is None else rules.stop_error(state.leader_epoch, self.partitions.get(key))
                 if state.delete_partition and not error:
                     self._remove(key)
+                elif key in self.logs and not error:
+                    self.on_stop(key, self.logs[key])
                 errors.append(StopReplicaPartitionError(*key, error))
         return StopReplicaResponseData(partition_errors=errors)
 
     def _remove(self, key: PartitionName) -> None:
         self.partitions.pop(key, None)
         if (topic_id := self.logs.pop(key, None)) is not None:
-            self.on_change(topic_id, key[1], None)
+            self.on_change(key, topic_id, None)

@@ -131,7 +131,7 @@ class ListenerFaults:
         """Return the error for a group request while a fault keeps the group's coordinator loading, else NONE."""
         if not self.current.loading or key not in _WHILE_LOADING:
             return ErrorCode.NONE
-        topic = self._broker.metadata_log.image.topics_by_name.get(OFFSETS_TOPIC)
+        topic = self._broker.image.topics_by_name.get(OFFSETS_TOPIC)
         named = next(
             filter(None, (getattr(request, each, None) for each in ("groups", "groups_names", "group_ids"))), None
         )

@@ -121,7 +121,7 @@ class Dispatcher:
         services, key = self._services, context.api_key
         handler = registry.handler(key)
         try:
-            services.admit(context)
+            services.forwarder.admit(key)
             if context.injected is not None and (handler is None or not handler.injects):
                 raise context.injected.as_error()
             if handler is None:

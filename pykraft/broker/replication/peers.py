@@ -42,7 +42,7 @@ def neighbours() -> dict[tuple[str, int], Neighbour]:
 
 def peer_address(broker: BrokerState, peer_id: int) -> tuple[str, int] | None:
     """Return the address at which `broker` reaches another one; None if that one is not registered."""
-    known = broker.metadata_log.image.brokers.get(peer_id)
+    known = broker.image.brokers.get(peer_id)
     if known is None or not known.listeners:
         return None
     name = broker.listener_setup.inter_broker_name or broker.listener_name
@@ -126,6 +126,6 @@ async def _with_tls(
     broker: BrokerState, peer_id: int, stream: trio.SocketStream, context: ssl.SSLContext, host: str
 ) -> trio.abc.Stream:
     """Wrap a stream in TLS. The certificate must name the peer's advertised host, whichever address was dialled."""
-    known = broker.metadata_log.image.brokers.get(peer_id)
+    known = broker.image.brokers.get(peer_id)
     endpoint = known and known.listener(broker.listener_setup.inter_broker_name or broker.listener_name)
     return await connect_tls(stream, context, endpoint.host if endpoint else host)

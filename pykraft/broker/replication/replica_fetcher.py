@@ -57,7 +57,7 @@ class ReplicaFetcher:
         async with trio.open_nursery() as nursery:
             while True:
                 self._end_links()
-                if broker.metadata_log.end_offset < broker.metadata_log.high_watermark:
+                if broker.zk_image is None and broker.metadata_log.end_offset < broker.metadata_log.high_watermark:
                     with trio.move_on_after(METADATA_WAIT_S):
                         await replicas.changed.wait()
                         continue

@@ -1,9 +1,9 @@
 """The replicas of an in-memory broker that serves clients. Source: ReplicaManager.scala."""
 
 import math
-from collections.abc import Callable, Collection, Iterable, Sequence
-from functools import partial
-from typing import Final
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from functools import cache, partial
+from typing import Final, NamedTuple
 
 import trio
 
@@ -14,7 +14,7 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.throttle import ReplicationThrottle
 from pykraft.broker.settings import STORED_BYTES_MAX, number
 from pykraft.broker.state import BrokerState
-from pykraft.broker.storage.log_validator import LogConfig
+from pykraft.broker.storage.log_validator import LogConfig, with_readable
 from pykraft.broker.storage.record_batch import encode_batch
 from pykraft.broker.storage.replica_log import Storage
 from pykraft.broker.wakeup import Wakeup
@@ -38,12 +38,20 @@ type LeadershipWatcher = Callable[[str, int, int | None], None]
 """Called with a topic, a partition, and the epoch in which the broker now leads it, or None if it no longer does."""
 
 
+class _TopicSettings(NamedTuple):
+    """A topic's log config, and its partitions that this broker throttles as a leader and as a follower."""
+
+    log: LogConfig
+    as_leader: Container[int]
+    as_follower: Container[int]
+
+
 class ReplicaManager:
     """Manages a broker's replicas, and keeps their records across restarts of the broker.
 
     In KRaft mode, changes in the metadata log create, update and remove the replicas. In ZooKeeper mode, the handlers
-    of the controller's requests must call `update` and `remove`, and maintain `topic_ids`. A follower that has not
-    caught up for `lag_time_max_s` leaves the ISR. `changed` is notified after each change of the metadata.
+    of the controller's requests call `lead_or_follow`, `stop_fetching` and `remove`. A follower that has not caught up
+    for `lag_time_max_s` leaves the ISR. `changed` is notified after each change of the metadata.
     """
 
     def __init__(
@@ -106,19 +114,21 @@ class ReplicaManager:
         return replica
 
     def state_of(self, topic: str, index: int) -> PartitionRegistration | None:
-        """Return the state of any partition of the cluster; None if it is unknown, and always in ZooKeeper mode."""
-        found = self._broker.metadata_log.image.topics_by_name.get(topic)
-        return None if found is None or self._broker.is_zk_broker else found.partitions.get(index)
+        """Return the state of any partition of the cluster, as the broker's metadata has it; None if it is unknown."""
+        found = self._broker.image.topics_by_name.get(topic)
+        return None if found is None or not self._broker.has_own_image else found.partitions.get(index)
 
     def topic_name(self, topic_id: Uuid) -> str:
-        """Return the name of a topic. Raises ApiError UNKNOWN_TOPIC_ID."""
-        if self._broker.is_zk_broker:
-            name = next((name for name, each in self.topic_ids.items() if each == topic_id), None)
-        else:
-            topic = self._broker.metadata_log.image.topics_by_id.get(topic_id)
+        """Return the name of a topic. Raises ApiError UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID."""
+        if self._broker.has_own_image:
+            topic = self._broker.image.topics_by_id.get(topic_id)
             name = None if topic is None else topic.name
+        else:
+            name = next((name for name, each in self.topic_ids.items() if each == topic_id), None)
         if name is None:
             raise default_error(ErrorCode.UNKNOWN_TOPIC_ID)
+        if self._broker.is_zk_broker and self.topic_ids.get(name, topic_id) != topic_id:
+            raise default_error(ErrorCode.INCONSISTENT_TOPIC_ID)  # LeaderAndIsr and UpdateMetadata disagree.
         return name
 
     # -- appending -----------------------------------------------------------------------------------------------
@@ -177,30 +187,73 @@ class ReplicaManager:
         for name, indexes in changed.items():
             self._follow_topic(image, name, indexes)
         if delta is not None and delta.brokers:
-            for replica in self.partitions.values():
-                if replica.is_leader and len(replica.state.isr) < len(replica.state.replicas):
-                    replica.expand_isr()
-                    self.check_isr_by(replica, -math.inf)
+            self.on_brokers_changed()
         self.changed.notify()
+
+    def on_brokers_changed(self) -> None:
+        """Let the leaders add the followers to their ISRs that have become eligible."""
+        for replica in self.partitions.values():
+            if replica.is_leader and len(replica.state.isr) < len(replica.state.replicas):
+                replica.expand_isr()
+                self.check_isr_by(replica, -math.inf)
+
+    def lead_or_follow(self, topic: str, topic_id: Uuid, states: Mapping[int, PartitionRegistration]) -> None:
+        """Apply what LeaderAndIsr says of a topic's partitions.
+
+        As in Kafka, only a replica that is new or has been stopped reads the topic's configs.
+        """
+        self.topic_ids[topic], settings = topic_id, self._settings_of(self._broker.image, topic)
+        for index, state in states.items():
+            known = self.partitions.get(key := TopicPartition(topic_id, index))
+            if known is None or known.state.leader_epoch < 0:
+                self._update_with(settings, key, topic, state)
+            else:
+                self.update(key, topic, state)
+
+    def stop_fetching(self, key: TopicPartition) -> None:
+        """Stop a follower's replication until the next leader epoch, as StopReplica without a deletion does."""
+        replica = self.partitions.get(key)
+        if replica is not None and (session := self.sessions.get(replica.state.leader)) and key in session.replicas:
+            session.remove(key)
+            session.on_news()
+
+    def read_configs(self, topics: Container[str] | None) -> None:
+        """Apply the present configs of some topics, or with None those of the broker and of all topics."""
+        image = self._broker.image
+        if topics is None:
+            self._configure_broker(image)
+        settings_of = cache(partial(self._settings_of, image))
+        for key, replica in self.partitions.items():
+            if replica.state.leader_epoch >= 0 and (topics is None or replica.topic in topics):
+                self._update_with(settings_of(replica.topic), key, replica.topic, replica.state)
 
     def _configure_broker(self, image: MetadataImage) -> None:
         configs = broker_configs(image, self.config)
-        self._topic_defaults = topic_defaults(configs, self.release)
+        static = topic_defaults(configs._replace(cluster={}, node={}), self.release)
+        self._topic_defaults = with_readable(static, topic_defaults(configs, self.release))
         self._default_log_config = LogConfig.of(self._topic_defaults)
         for throttle in (self.leader_throttle, self.follower_throttle):
             throttle.configure({**configs.cluster, **configs.node})  # Kafka ignores a static rate.
 
-    def _follow_topic(self, image: MetadataImage, name: str, indexes: Iterable[int]) -> None:
-        topic, overrides = image.topics_by_name[name], image.topic_configs(name)
-        config = LogConfig.of({**self._topic_defaults, **overrides}) if overrides else self._default_log_config
-        as_leader, as_follower = (
-            self.leader_throttle.partitions(overrides),
-            self.follower_throttle.partitions(overrides),
+    def _settings_of(self, image: MetadataImage, name: str) -> _TopicSettings:
+        overrides = image.topic_configs(name)
+        config = LogConfig.of(with_readable(self._topic_defaults, overrides)) if overrides else self._default_log_config
+        return _TopicSettings(
+            config, self.leader_throttle.partitions(overrides), self.follower_throttle.partitions(overrides)
         )
+
+    def _update_with(
+        self, settings: _TopicSettings, key: TopicPartition, topic: str, state: PartitionRegistration
+    ) -> None:
+        replica = self.update(key, topic, state, settings.log)
+        replica.is_leader_throttled = key.partition in settings.as_leader
+        replica.is_follower_throttled = key.partition in settings.as_follower
+
+    def _follow_topic(self, image: MetadataImage, name: str, indexes: Iterable[int]) -> None:
+        topic, settings = image.topics_by_name[name], self._settings_of(image, name)
         for index in indexes:
             if self.broker_id in (state := topic.partitions[index]).replicas:
-                replica = self.update(TopicPartition(topic.id, index), name, state, config)
-                replica.is_leader_throttled, replica.is_follower_throttled = index in as_leader, index in as_follower
+                self._update_with(settings, TopicPartition(topic.id, index), name, state)
             elif (topic.id, index) in self.partitions:
                 self.remove(TopicPartition(topic.id, index))
 
@@ -242,9 +295,7 @@ class ReplicaManager:
             replica = self.partitions.get(key)
             if replica is None or not replica.is_leader:
                 self.held.add(key)
-            if replica is not None and (session := self.sessions.get(replica.state.leader)) and key in session.replicas:
-                session.remove(key)
-                session.on_news()
+            self.stop_fetching(key)
         self.changed.notify()
 
     def release_held(self, keys: Collection[TopicPartition] | None = None) -> None:
@@ -306,7 +357,7 @@ class ReplicaManager:
         """Return the follower that a consumer in a rack should read from, or -1. Source: RackAwareReplicaSelector."""
         if not rack or not replica.is_leader or rack == self._broker.rack:
             return -1
-        brokers = self._broker.metadata_log.image.brokers
+        brokers = self._broker.image.brokers
         candidates = (
             (follower.end_offset, follower.caught_up_s, each)
             for each, follower in replica.followers.items()
@@ -357,7 +408,7 @@ class ReplicaManager:
         ZooKeeper mode, the broker only has to be live.
         """
         if self._broker.is_zk_broker:
-            return broker_id in self._broker.live_brokers
+            return broker_id in self._broker.zk_replicas.metadata.brokers
         known = self._broker.metadata_log.image.brokers.get(broker_id)
         return bool(
             known and not known.fenced and not known.in_controlled_shutdown and broker_epoch in (-1, known.epoch)
@@ -365,7 +416,7 @@ class ReplicaManager:
 
     def is_stale(self, broker_id: int, broker_epoch: int) -> bool:
         """Return whether a broker has registered again since it had this broker epoch."""
-        known = self._broker.metadata_log.image.brokers.get(broker_id)
+        known = self._broker.image.brokers.get(broker_id)
         return known is not None and 0 <= broker_epoch < known.epoch
 
     def check_isr_by(self, replica: SimulatedPartition, deadline_s: float) -> None:

@@ -1,5 +1,7 @@
 """Sends the ISR changes that a broker's leaders propose to the controller. Source: AlterPartitionManager.scala."""
 
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -9,7 +11,7 @@ from pykraft.broker.controller_client.channel import ControllerChannel
 from pykraft.broker.replication.isr import alter_partition_request
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.state import BrokerState
-from pykraft.core.image.model import TopicPartition
+from pykraft.core.image.model import PartitionRegistration, TopicPartition
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_response import AlterPartitionResponseData
@@ -18,6 +20,9 @@ from pykraft.transport import Connection
 RETRY_BACKOFF_S: Final = 0.05
 ISR_CHANGES_MAX: Final = 5_000
 """The most ISR changes in one AlterPartition. A controller rejects requests that write over 10,000 records."""
+
+type Proposals = Mapping[TopicPartition, tuple[PartitionRegistration, Mapping[int, int]]]
+"""Each partition's current state, and its proposed ISR with broker epochs."""
 
 
 class IsrChanges:
@@ -41,6 +46,25 @@ async def alter_isrs(
     broker: BrokerState, channel: ControllerChannel, replicas: ReplicaManager, connection: Connection
 ) -> None:
     """Send AlterPartition whenever the ISRs of the partitions that the broker leads should change."""
+    await report_isrs(replicas, partial(send_proposals, broker, channel, connection))
+
+
+async def send_proposals(
+    broker: BrokerState, channel: ControllerChannel, connection: Connection, proposals: Proposals
+) -> AlterPartitionResponseData:
+    """Send one AlterPartition to the KRaft controller. Raises CONNECTION_ERRORS, also if that is not active."""
+    version = channel.version(ApiKey.ALTER_PARTITION)
+    request = alter_partition_request(broker.broker_id, broker.epoch, proposals, version, broker.image)
+    response: AlterPartitionResponseData = await channel.send(connection, request, version)
+    if response.error_code == ErrorCode.NOT_CONTROLLER:
+        raise ConnectionError("not the active controller")
+    return response
+
+
+async def report_isrs(
+    replicas: ReplicaManager, send: Callable[[Proposals], Awaitable[AlterPartitionResponseData]]
+) -> None:
+    """Pass the leaders' proposals to `send` as they arise, and repeat those that a response has not settled."""
 
     def wake_earlier() -> None:
         waiting.deadline = replicas.isr_check_s
@@ -51,13 +75,5 @@ async def alter_isrs(
         if not changes.sent:
             with trio.move_on_at(replicas.isr_check_s) as waiting:
                 await trio.sleep_forever()
-            continue
-        version = channel.version(ApiKey.ALTER_PARTITION)
-        request = alter_partition_request(
-            broker.broker_id, broker.epoch, changes.sent, version, broker.metadata_log.image
-        )
-        response = await channel.send(connection, request, version)
-        if response.error_code == ErrorCode.NOT_CONTROLLER:
-            raise ConnectionError("not the active controller")
-        if not changes.complete(response):
+        elif not changes.complete(await send(changes.sent)):
             await trio.sleep(RETRY_BACKOFF_S)

@@ -93,6 +93,24 @@ class LogConfig(NamedTuple):
         )
 
 
+def with_readable(defaults: Mapping[str, str], overrides: Mapping[str, str]) -> dict[str, str]:
+    """Return a topic's `defaults` with the `overrides` that `LogConfig` can read.
+
+    No controller has validated a config that a tool has written to ZooKeeper, and a migration copies it as it is.
+    """
+
+    def is_readable(configs: Mapping[str, str]) -> bool:
+        try:
+            LogConfig.of({**defaults, **configs})
+        except ValueError:
+            return False
+        return True
+
+    if not is_readable(overrides):
+        overrides = {key: value for key, value in overrides.items() if is_readable({key: value})}
+    return {**defaults, **overrides}
+
+
 class InvalidRecordsError(ApiError):
     """Some records of a batch are invalid; `records` has the index in the batch and the reason of each."""
 

@@ -68,6 +68,9 @@ class MarkerSender:
             route(partitions, BACKOFF_S_MIN)
 
     def _leader(self, partition: PartitionName) -> int | None:
+        """Return a partition's leader, or None if the partition has been deleted."""
+        if not self._services.image.brokers:  # In ZooKeeper mode, LeaderAndIsr can come before any UpdateMetadata.
+            return NO_LEADER
         state = self._services.replicas.state_of(*partition)
         return None if state is None else state.leader
 

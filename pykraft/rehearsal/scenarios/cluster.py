@@ -16,8 +16,8 @@ from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.start import real_migration, simulated_migration
 from pykraft.zookeeper.fake.small_cluster import BROKERS, small_zookeeper
 
-REAL_SETTINGS: Final = {"broker.heartbeat.interval.ms": "200"}
-"""The configs of real brokers: a heartbeat interval that is shorter than every scenario's session timeout."""
+SETTINGS: Final = {"broker.heartbeat.interval.ms": "200"}
+"""The configs of the brokers: a heartbeat interval that is shorter than every scenario's session timeout."""
 
 
 @contextmanager
@@ -29,9 +29,7 @@ def scenario_cluster(release: str | None = None) -> Iterator[Stages]:
     version = jars.patch_release(release or jars.DEFAULT_VERSION)
     if not Release.from_text(version).has_zookeeper:
         raise LabError(f"Kafka {version} has no ZooKeeper mode: use one of 3.4 to 3.9")
-    layout = Layout(
-        dict.fromkeys(BROKERS, version), [FIRST_ID], small_zookeeper(), REAL_SETTINGS if release else {}, {}
-    )
+    layout = Layout(dict.fromkeys(BROKERS, version), [FIRST_ID], small_zookeeper(), SETTINGS, {})
     start = real_migration if release else simulated_migration
     with tempfile.TemporaryDirectory(prefix="pykraft-scenario-") as name, start(Path(name), layout) as migration:
         yield stages_of(migration)

@@ -13,6 +13,7 @@ from pykraft.broker.groups.shard import AnyGroup
 from pykraft.broker.network.connection import Observer
 from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.state import BrokerState
 from pykraft.broker.transactions.coordinator import TransactionCoordinator
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
@@ -117,11 +118,18 @@ class ClusterBrokers:
 
     def serving(self) -> list[BrokerListener]:
         """Return the listeners of the brokers that are running and unfenced."""
-        return [clients_of(each).listener for each in self if each.running and not each.fenced]
+        return [clients_of(each).listener for each in self if server_of(each).state.is_serving]
 
     def image(self) -> MetadataImage:
         """Return the latest metadata that any broker has."""
-        return max((server_of(each).state.metadata_log.image for each in self), key=lambda each: each.offset)
+        return self.newest().image
+
+    def newest(self) -> BrokerState:
+        """Return the broker with the latest metadata. Any thread may call this."""
+        states = [server_of(each).state for each in self]
+        if any(each.is_zk_broker for each in states):  # The others may have the log of a migration that is over.
+            states = [each for each in states if each.is_serving] or states
+        return max(states, key=_recency)
 
     def topic(self, name: str) -> TopicImage | None:
         """Return a topic from the latest metadata that any broker has, or None if it does not exist."""
@@ -188,10 +196,15 @@ class ClusterBrokers:
 
     def groups(self) -> list[tuple[AnyGroup, Mapping[tuple[str, int], OffsetCommitValue]]]:
         """Return the consumer groups of all running coordinators, each with its committed offsets."""
-        by_metadata = sorted(self._running(), key=lambda each: each.image.offset)  # A stale coordinator loses.
+        by_metadata = sorted(self._running(), key=lambda each: _recency(each.broker))  # A stale coordinator loses.
         coordinators = [each.part(GroupCoordinator) for each in by_metadata]
         found = {group.id: (group, each) for each in coordinators for group in each.groups()}
         return [(group, each.shard(group.id).offsets.committed(group.id)) for group, each in found.values()]
+
+
+def _recency(broker: BrokerState) -> tuple[bool, int]:
+    """Order brokers by the age of their metadata. The log is ahead of what the controller sends to other brokers."""
+    return (False, broker.zk_replicas.metadata.number) if broker.is_zk_broker else (True, broker.image.offset)
 
 
 def _replicas(broker: SimulatedBroker) -> dict[TopicPartition, SimulatedPartition]:

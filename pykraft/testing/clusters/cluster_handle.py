@@ -23,8 +23,6 @@ from pykraft.broker.endpoints import NODE_LISTENER
 from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
 from pykraft.broker.state import SimulatedBrokerError
-from pykraft.broker.storage.record_batch import encode_with_headers
-from pykraft.chaos.faults import fault_named
 from pykraft.chaos.schedule import Schedule, load_schedule
 from pykraft.common import real_time
 from pykraft.common.address import PORT_MAX, HostPort
@@ -36,9 +34,8 @@ from pykraft.config.listeners import SecurityProtocol
 from pykraft.core.controller.authorizer import NODE_PRINCIPAL
 from pykraft.core.controller.configs.broker_definitions import REPLICATION_QUOTAS
 from pykraft.core.controller.known_keys import check_keys
-from pykraft.core.image.model import TopicPartition
 from pykraft.errors import PykraftError
-from pykraft.faults.errors import FaultError, check_count
+from pykraft.faults.errors import FaultError
 from pykraft.faults.mistakes import NodesById
 from pykraft.faults.requests import RequestRule
 from pykraft.faults.rule import Frequency
@@ -51,23 +48,23 @@ from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.running_clock import Stalls
 from pykraft.testing.blocks import explained_block
-from pykraft.testing.clusters import cluster_groups, cluster_records
+from pykraft.testing.clusters import cluster_groups
 from pykraft.testing.clusters import cluster_layout as layout
 from pykraft.testing.clusters.chaos.cluster_faults import ClusterFaults
+from pykraft.testing.clusters.chaos.effects import FaultEffects
 from pykraft.testing.clusters.chaos.injector import InjectedFault
 from pykraft.testing.clusters.chaos.input_template import input_template
 from pykraft.testing.clusters.chaos.options import ChaosOptions, OutputFunction
 from pykraft.testing.clusters.chaos.schedule_runner import ScheduleRunner
+from pykraft.testing.clusters.client_calls import ClientCalls, WithClients
 from pykraft.testing.clusters.client_settings import ClientCredentials, client_settings
 from pykraft.testing.clusters.cluster_acls import initial_acls
 from pykraft.testing.clusters.cluster_brokers import ClusterBrokers
-from pykraft.testing.clusters.cluster_cleaning import apply_retention, compact
 from pykraft.testing.clusters.cluster_listeners import ClusterListeners
-from pykraft.testing.clusters.cluster_records import LEADERS_TIMEOUT_S
 from pykraft.testing.clusters.cluster_security import USER, secured_settings
 from pykraft.testing.clusters.cluster_topics import StartTopic, check_topics, recorded_topics, replace_topics
 from pykraft.testing.clusters.controller_choice import draw_controller
-from pykraft.testing.clusters.records import Data, Headers, Record, as_bytes, check_name, header_pairs
+from pykraft.testing.clusters.records import Headers
 from pykraft.testing.controllers.admin import set_scram_passwords
 from pykraft.testing.controllers.controller_thread import START_TIMEOUT_S
 from pykraft.testing.controllers.quorum_handle import HOST, Quorum, quorum_nodes
@@ -84,20 +81,13 @@ lazy from pykraft.toolkit.ui.clients_view import ClientsView
 BROKERS: Final = 3
 RELEASE: Final = "3.9-IV0"
 METADATA_TIMEOUT_S: Final = 30.0
-CLIENTS_TIMEOUT_S: Final = 30.0
 HOLD_CHECK_INTERVAL_S: Final = 0.05
-PEER_CONNECTIONS: Final = 3
-"""The number of connections from one broker to another, used to compute the file descriptor limit.
-
-They carry replication, transaction markers and transaction verification. Both ends of each are in this process.
-"""
-CLIENT_CONNECTIONS: Final = 2000
 ALWAYS: Final = Frequency(times=None)
 
 log = logging.getLogger(__name__)
 
 
-class Cluster(Quorum):
+class Cluster(Quorum, ClientCalls):
     """An in-process cluster of controllers and brokers. Real Kafka clients connect to `bootstrap_servers`.
 
     For APIs that brokers serve, such as Produce, Fetch or CreateTopics, fault rules and waits match requests at the
@@ -222,7 +212,8 @@ class Cluster(Quorum):
             layout.check_number("the bootstrap port", bootstrap_port, 0, PORT_MAX)
             self._bootstrap = BootstrapAddress(first.host, bootstrap_port, self._brokers.serving)
         self._advertised_host = first.advertised_host or first.host
-        self._faults = ClusterFaults(self, self._brokers, self._after_change, has_bootstrap=bootstrap_port is not None)
+        effects = partial(FaultEffects, self, self._brokers, self._after_change)
+        self._faults = ClusterFaults(self, self._brokers, effects, has_bootstrap=bootstrap_port is not None)
         self._broker_thread: ExitStack | None = None
         self._broker_stalls = Stalls()
         for thread in self._threads:
@@ -284,137 +275,20 @@ class Cluster(Quorum):
         """Return a broker, to `kill`, `stop`, `restart`, `pause_replication` or `cut_off` it. Raises FaultError."""
         return self._brokers[broker_id]
 
-    def produce(
-        self,
-        topic: str,
-        value: Data,
-        *,
-        key: Data = None,
-        headers: Headers | None = None,
-        partition: int | None = None,
-        timeout_s: float = LEADERS_TIMEOUT_S,
-    ) -> Record:
-        """Write a record as a producer with `acks=all` would, and return it with its partition and offset.
+    def _with_clients(self) -> WithClients:
+        return WithClients(self._brokers, self._faults, self._keyless_records)
 
-        Strings are encoded as UTF-8. A key selects the partition as in Java's client, and records without a key are
-        distributed round-robin. An unknown topic is created, unless `auto.create.topics.enable` is false. The call
-        needs no credentials, bypasses fault rules, and does not appear in `requests`.
-
-        Raises RejectedError with the code that a producer would get, WaitTimeoutError, and FaultError.
-
-        >>> c.produce("orders", "tea", key="ann", headers={"trace": "7"}).offset
-        0
-        """
-        check_name("topic", topic)
-        key = as_bytes("key", key)
-        batch = encode_with_headers(key, as_bytes("value", value), header_pairs(headers), real_time.time_ms())
-        turn = self._keyless_records[topic]
-        choose = partial(cluster_records.choose_partition, self._brokers, topic, key, partition, turn)
-        if (chosen := choose()) is None and self._creates_topics:
+    def _create_if_missing(self, topic: str) -> None:
+        if self._creates_topics:
             try:
                 self.create_topic(topic)
             except RejectedError as error:
                 if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                     raise
                 self._after_change()
-            chosen = choose()
-        if chosen is None:
-            reason = self._brokers.call(cluster_records.no_such_topic, self._brokers, topic)
-            raise RejectedError(reason, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        if key is None and partition is None:
-            self._keyless_records[topic] += 1
-        return cluster_records.write(self._brokers, topic, chosen, batch, timeout_s)
 
-    def records(self, topic: str, *, timeout_s: float = LEADERS_TIMEOUT_S) -> list[Record]:
-        """Return the records of a topic that a `read_committed` consumer gets, ordered by partition and offset.
-
-        Raises FaultError for an unknown topic, and WaitTimeoutError if a partition has no leader for `timeout_s`.
-
-        >>> [each.value for each in c.records("orders")]
-        [b'tea']
-        """
-        check_name("topic", topic)
-        return cluster_records.read(self._brokers, topic, timeout_s)
-
-    def wait_records(self, topic: str, *, count: int = 1, timeout_s: float = CLIENTS_TIMEOUT_S) -> list[Record]:
-        """Wait until a topic has at least `count` committed records, and return them all. Raises WaitTimeoutError."""
-        check_name("topic", topic)
-        check_count(count)
-        return cluster_records.wait_records(self._brokers, topic, count, timeout_s)
-
-    def wait_assigned(self, group: str, *, timeout_s: float = CLIENTS_TIMEOUT_S) -> dict[str, list[tuple[str, int]]]:
-        """Wait until a consumer group is stable and has partitions. Raises WaitTimeoutError.
-
-        Returns the pairs of topic and partition for each member id.
-        """
-        check_name("group", group)
-        look = partial(cluster_groups.stable_assignment, self._brokers, group)
-        return self._brokers.wait(f"the assignment of the group {group!r}", look, timeout_s)
-
-    def wait_consumed(self, group: str, *, timeout_s: float = CLIENTS_TIMEOUT_S) -> None:
-        """Wait until a consumer group has committed offsets past all records of its topics. Raises WaitTimeoutError.
-
-        This covers the records that `records` returns, in the topics that the members subscribe to. For an empty group,
-        it covers the topics of the last members and the topics with committed offsets. If none of these topics has ever
-        had a record, the call waits for the first.
-        """
-        check_name("group", group)
-        look = partial(cluster_groups.require_consumed, self._brokers, group)
-        self._brokers.wait(f"the group {group!r} to consume its topics", look, timeout_s)
-
-    def compact(self, topic: str, *, after_ms: int = 0) -> int:
-        """Compact a topic on all running brokers, and return the number of records removed.
-
-        The call does not wait for a segment roll or for the dirty ratio. It keeps the records from the first open
-        transaction onwards, and those younger than `min.compaction.lag.ms`. With `after_ms` it compacts a second time
-        as if that time had passed, which removes tombstones after `delete.retention.ms`. Raises FaultError for a topic
-        that is unknown, is not compacted, or has a partition without a running leader.
-
-        >>> c.compact("prices", after_ms=86_400_000)
-        """
-        return compact(self._brokers, self._topic_to_clean(topic), after_ms)
-
-    def apply_retention(self, topic: str, *, after_ms: int = 0) -> int:
-        """Delete what is past `retention.ms` or `retention.bytes`, and return the number of deleted records.
-
-        The call deletes batch by batch, as if `after_ms` had passed. It also expires the topic's producer ids. On
-        `__consumer_offsets` it expires committed offsets, and on `__transaction_state` it expires transactional ids.
-        Raises FaultError for a topic that is unknown, or has a partition without a running leader.
-
-        >>> c.apply_retention("orders", after_ms=8 * 86_400_000)
-        """
-        return apply_retention(self._brokers, self._topic_to_clean(topic), after_ms)
-
-    def _topic_to_clean(self, name: str) -> list[TopicPartition]:
-        def partitions(image: MetadataImage) -> list[TopicPartition]:
-            topic = image.topics_by_name.get(name)
-            return [] if topic is None else [TopicPartition(topic.id, index) for index in topic.partitions]
-
-        if not (found := self.read(partitions)):
-            raise FaultError(f"the cluster has no topic {name!r}")
+    def _wait_for_metadata(self) -> None:
         self._after_change()
-        return found
-
-    def inject(self, fault: str, /, **options: object) -> InjectedFault:
-        """Begin a fault by its name, such as `freeze` or `move_leader`, and return when it has taken effect.
-
-        A lasting fault ends after `for_s` seconds, when you call the result's `end()`, or at the end of a `with` block.
-        `pykraft faults inject --help` lists the faults and their options. Raises FaultError if the name or an option is
-        unknown, or the fault does not fit the cluster's state. Raises RejectedError if the controller rejects it.
-
-        >>> with c.inject("freeze", broker="leader", topic="orders", partition=0):
-        ...     producer.flush()
-        """
-        return self._faults.injector().inject(fault_named(fault, options))
-
-    @property
-    def faults(self) -> list[InjectedFault]:
-        """The faults that `inject` and schedules have injected so far, oldest first."""
-        return self._faults.injected
-
-    def end_faults(self) -> None:
-        """End all faults started by `inject` or a schedule, and wait until any brokers they stopped serve again."""
-        self._faults.end_all()
 
     def run_schedule(self, schedule: str | os.PathLike[str] | Schedule, *, heal: bool = True) -> list[InjectedFault]:
         """Run a fault schedule, given as a file or the name of a built-in schedule, and return the injected faults.
@@ -533,7 +407,7 @@ class Cluster(Quorum):
             shape, self._shape = self._shape, None
             if shape is not None:
                 shape.prepare(self.brokers)
-            allow_descriptors(2 * (PEER_CONNECTIONS * len(self.brokers) ** 2 + CLIENT_CONNECTIONS))
+            allow_descriptors(layout.descriptors_for(len(self.brokers)))
             self._broker_thread = ExitStack()
             self._faults.open()
             self._broker_thread.enter_context(in_memory_broker.running(self.brokers.values(), self._broker_stalls))

@@ -28,6 +28,11 @@ _RACK: Final = re.compile(r"\S(.{0,253}\S)?")
 _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The addresses that stand for all interfaces, each with its loopback address."""
 
+PEER_CONNECTIONS: Final = 3
+"""The number of connections from one broker to another: replication, transaction markers and verification."""
+CLIENT_CONNECTIONS: Final = 2000
+SESSION_TIMEOUT: Final = "broker.session.timeout.ms"
+HEARTBEAT_INTERVAL: Final = "broker.heartbeat.interval.ms"
 SESSION_TIMEOUT_MS: Final = 3000
 HEARTBEATS_IN_SESSION: Final = 3
 """The number of broker heartbeats per session timeout. Kept low: heartbeats are most of an idle cluster's work."""
@@ -243,21 +248,36 @@ def cluster_properties(
     if authorizer and settings.get("authorizer.class.name") == "":
         raise ConfigError("an empty authorizer.class.name contradicts the authorizer: give only one of them")
     check_settings(settings, release)
+    shared = session_timers(settings) | internal_replication(len(places))
+    return {**DEFAULTS, **shared, **(AUTHORIZER if authorizer else {}), **settings}
+
+
+def session_timers(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the session timeout and the heartbeat interval of in-memory brokers that serve clients.
+
+    A value in `settings` decides, and the other one is chosen to suit it. Raises ConfigError.
+    """
     given = KafkaConfig.of(settings)
-    heartbeat_ms = given.integer("broker.heartbeat.interval.ms", 0)
-    session_ms = given.integer(
-        "broker.session.timeout.ms", max(SESSION_TIMEOUT_MS, HEARTBEATS_IN_SESSION * heartbeat_ms)
-    )
+    heartbeat_ms = given.integer(HEARTBEAT_INTERVAL, 0)
+    session_ms = given.integer(SESSION_TIMEOUT, max(SESSION_TIMEOUT_MS, HEARTBEATS_IN_SESSION * heartbeat_ms))
     if heartbeat_ms >= session_ms:
         raise ConfigError(
-            f"broker.heartbeat.interval.ms={heartbeat_ms}: brokers would be fenced all the time; give less than"
-            f" broker.session.timeout.ms={session_ms}"
+            f"{HEARTBEAT_INTERVAL}={heartbeat_ms}: brokers would be fenced all the time; give less than"
+            f" {SESSION_TIMEOUT}={session_ms}"
         )
-    derived = {
-        "broker.session.timeout.ms": str(session_ms),
-        "broker.heartbeat.interval.ms": str(max(1, min(session_ms, SESSION_TIMEOUT_MS) // HEARTBEATS_IN_SESSION)),
-        "offsets.topic.replication.factor": str(min(3, len(places))),
-        "transaction.state.log.replication.factor": str(min(3, len(places))),
-        "transaction.state.log.min.isr": "2" if len(places) >= 3 else "1",
+    heartbeat_ms = heartbeat_ms or max(1, min(session_ms, SESSION_TIMEOUT_MS) // HEARTBEATS_IN_SESSION)
+    return {SESSION_TIMEOUT: str(session_ms), HEARTBEAT_INTERVAL: str(heartbeat_ms)}
+
+
+def internal_replication(brokers: int) -> dict[str, str]:
+    """Return the settings that give the internal topics up to three replicas, in a cluster of that many brokers."""
+    return {
+        "offsets.topic.replication.factor": str(min(3, brokers)),
+        "transaction.state.log.replication.factor": str(min(3, brokers)),
+        "transaction.state.log.min.isr": "2" if brokers >= 3 else "1",
     }
-    return {**DEFAULTS, **derived, **(AUTHORIZER if authorizer else {}), **settings}
+
+
+def descriptors_for(brokers: int) -> int:
+    """Return the number of file descriptors for that many brokers and their clients, with both ends in this process."""
+    return 2 * (PEER_CONNECTIONS * brokers**2 + CLIENT_CONNECTIONS)

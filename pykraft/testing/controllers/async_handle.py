@@ -298,6 +298,10 @@ class AsyncController(AsyncHandle):
         """A mapping from the node id to this controller, so that a test can treat it like a quorum."""
         return {self.node_id: self}
 
+    def kill_leader(self) -> Coroutine[Any, Any, AsyncController]:
+        """Kill this controller as SIGKILL would, and return it, so that a test can treat it like a quorum."""
+        return self._calls.make("kill_leader", lambda: self.controllers[self.sync.kill_leader().node_id])
+
 
 class AsyncQuorum(AsyncHandle):
     """A `Quorum` for asyncio and trio; `async_quorum` starts one."""

@@ -55,6 +55,11 @@ class Controller(Handle):
         """Whether the controller has crashed or failed, as opposed to `stop` and `kill`."""
         return self._thread.has_ended_by_itself
 
+    def kill_leader(self) -> Controller:
+        """Kill this controller as SIGKILL would, and return it, so that a test can treat it like a quorum."""
+        self.kill()
+        return self
+
     def check(self) -> None:
         """Raise ControllerError if the controller has failed or crashed."""
         self._thread.check()

@@ -7,11 +7,11 @@ them in a worker thread.
 import logging
 import math
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, Never, TypeVar, cast, overload
+from typing import Any, Literal, TypeVar, cast
 
 from pykraft.common.blocking import run_blocking
 from pykraft.core.controller.errors import ApiError
@@ -20,26 +20,23 @@ from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.faults.crash import CrashRule, crash_rule
 from pykraft.faults.disk import DiskRule, disk_rule
 from pykraft.faults.errors import FaultError, check_broker_id, check_count
-from pykraft.faults.mistakes import explained
-from pykraft.faults.requests import Api, RequestFaults, RequestRule, When, match_requests, request_rule
-from pykraft.faults.rule import Rules, RuleT
+from pykraft.faults.requests import Api, When
+from pykraft.faults.rule import Rules
 from pykraft.faults.zookeeper import ZooKeeperRule, zookeeper_rule
 from pykraft.gate import Gate
-from pykraft.journal.journal import Journal, has_readers
-from pykraft.journal.request import Request, RequestT, ResponseT
-from pykraft.protocol.errors import ErrorCode
-from pykraft.server.diagnostics import diagnostic_interceptor
+from pykraft.journal.journal import Journal
 from pykraft.server.scheduler import Scheduling
 from pykraft.testing.controllers.controller_group import ControllerGroup
 from pykraft.testing.controllers.controller_thread import START_TIMEOUT_S, ControllerThread
 from pykraft.testing.controllers.history import Mark
 from pykraft.testing.controllers.migration_control import MigrationControl
-from pykraft.testing.controllers.searches import EventSearch, ImageCondition, RequestSearch
+from pykraft.testing.controllers.request_calls import RequestCalls, with_explained_wait
+from pykraft.testing.controllers.searches import EventSearch, ImageCondition
 from pykraft.testing.controllers.set_up_calls import SetUpCalls
 from pykraft.testing.controllers.state import HandleState
 from pykraft.testing.errors import ControllerEndedError, ImpossibleWaitError, WaitTimeoutError
 lazy from pykraft.broker.mode import BrokerMode
-lazy from pykraft.protocol.message import Message, RequestMessage
+lazy from pykraft.protocol.message import Message
 lazy from pykraft.server.events import EventName
 lazy from pykraft.testing.controllers.broker_properties import BrokerProperties, broker_properties
 lazy from pykraft.toolkit.ui.clients_view import ClientsView
@@ -51,7 +48,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-class Handle(SetUpCalls):
+class Handle(SetUpCalls, RequestCalls):
     """The test API that `Controller` and `Quorum` share. Call it from any thread except a controller's own.
 
     An unknown name, such as that of an API or an error, raises FaultError (a ValueError) at once, with the closest
@@ -77,6 +74,12 @@ class Handle(SetUpCalls):
     def _serving(self) -> ControllerThread | None:
         """Return the controller that currently handles reads and writes, or None if there is none."""
 
+    def _state_for(self, api: Api | None) -> HandleState:
+        return self._state
+
+    def _wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
+        return self._group.wait_for(found, timeout_s)
+
     @property
     def cluster_id(self) -> str:
         """The id of the cluster."""
@@ -98,103 +101,6 @@ class Handle(SetUpCalls):
         return self._one().data_directory
 
     # -- faults ------------------------------------------------------------------------------------------------------
-
-    def on(
-        self,
-        /,
-        api: str | type[RequestMessage[RequestT, ResponseT]],
-        *,
-        broker: int | None = None,
-        version: int | None = None,
-        client_id: str | None = None,
-        topic: str | None = None,
-        partition: int | None = None,
-        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
-        times: int | None = 1,
-        nth: int | None = None,
-        every: int | None = None,
-        probability: float | None = None,
-        error: str | ErrorCode | None = None,
-        delay_s: float = 0.0,
-        hold: bool = False,
-        drop: bool = False,
-        close: bool = False,
-        lose_response: bool = False,
-        truncate: int | None = None,
-        corrupt: Literal["crc", "length", "offset", "epoch"] | None = None,
-        respond: Callable[[Request[RequestT, ResponseT]], ResponseT | None] | Mapping[str, object] | None = None,
-        change: Callable[[Request[RequestT, ResponseT], ResponseT], ResponseT | None]
-        | Mapping[str, object]
-        | None = None,
-        change_request: Callable[[Request[RequestT, ResponseT]], RequestT | None] | Mapping[str, object] | None = None,
-        optional: bool = False,
-        **fields: object,
-    ) -> RequestRule[RequestT, ResponseT]:
-        """Inject a fault into requests of an API: once, or `times` times (None: always).
-
-        The rule applies to incoming requests, and to the requests that the controller sends to ZooKeeper-mode brokers.
-        A rule of a quorum fires at whichever controller is active.
-
-        `respond`, `change` and `change_request` take a function or a dictionary of fields. A function for `change` or
-        `change_request` may edit the message in place and return None.
-
-        Args:
-            api: Kafka's name of the API, or its request class, which lets type checkers infer the message types.
-            broker: Select the requests of the broker with this id.
-            version: Select this version of the request.
-            client_id: Select the requests of this client.
-            topic: Select the requests that concern this topic.
-            partition: Select those that concern this partition of `topic`.
-            when: Select the requests for which `when(request)` is true.
-            times: How often the rule fires; None for always.
-            nth: Start firing at the nth match.
-            every: Fire once per this many matches.
-            probability: The chance that it fires on a match.
-            optional: Whether the test passes although the rule has never fired.
-            error: Respond with this error, or its name; only at `topic` and `partition` if these are given.
-            delay_s: Wait this many seconds before the request is handled.
-            hold: Hold the request until the rule's `release()`.
-            drop: Never respond.
-            close: Close the connection.
-            lose_response: Let the request take effect, and then close the connection.
-            truncate: Send this many bytes of the response, and close the connection.
-            corrupt: Damage the records of a Fetch response in this way.
-            respond: `respond(request)` returns the whole response.
-            change: `change(request, response)` returns a changed response.
-            change_request: `change_request(request)` returns a changed request.
-            **fields: Select by the values of the request's fields; a dictionary stands for a struct, or for any element
-                of an array.
-
-        Only the first matching rule applies: rules with limited `times` come first, then older before newer. A rule
-        that never applied fails the test at its end, unless the rule is `optional`.
-        Raises FaultError, a ValueError, for an unknown name or contradictory options.
-
-        >>> c.on("BrokerHeartbeat", broker=2, error="NOT_CONTROLLER")
-        """
-        options: dict[str, Any] = {
-            "broker": broker,
-            "version": version,
-            "client_id": client_id,
-            "when": when,
-            "topic": topic,
-            "partition": partition,
-            "lose_response": lose_response,
-            "times": times,
-            "nth": nth,
-            "every": every,
-            "probability": probability,
-            "error": error,
-            "delay_s": delay_s,
-            "hold": hold,
-            "drop": drop,
-            "close": close,
-            "truncate": truncate,
-            "corrupt": corrupt,
-            "respond": respond,
-            "change": change,
-            "change_request": change_request,
-        }
-        return _with_explained_wait(request_rule(self.rules, api, optional=optional, **options, **fields))
 
     def on_zookeeper(
         self,
@@ -237,7 +143,7 @@ class Handle(SetUpCalls):
         """
         options: dict[str, Any] = {"times": times, "nth": nth, "every": every, "probability": probability}
         options |= {"error": error, "applied": applied, "stale": stale, "delay_s": delay_s, "hold": hold}
-        return _with_explained_wait(zookeeper_rule(self.rules, op, path, optional=optional, **options))
+        return with_explained_wait(zookeeper_rule(self.rules, op, path, optional=optional, **options))
 
     def on_disk(
         self,
@@ -274,7 +180,7 @@ class Handle(SetUpCalls):
         >>> c.on_disk("fsync", error="EIO")
         """
         options: dict[str, Any] = {"times": times, "nth": nth, "every": every, "probability": probability}
-        return _with_explained_wait(
+        return with_explained_wait(
             disk_rule(self.rules, op, path, error=error, delay_s=delay_s, hold=hold, optional=optional, **options)
         )
 
@@ -331,7 +237,7 @@ class Handle(SetUpCalls):
         }
         chosen: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
         chosen.update(fields)
-        return _with_explained_wait(crash_rule(self.rules, at, before=before, optional=optional, **chosen))
+        return with_explained_wait(crash_rule(self.rules, at, before=before, optional=optional, **chosen))
 
     def fence(self, broker: int, *, hold: bool = False) -> None:
         """Fence a broker as if its session had expired: the broker loses its partition leaderships.
@@ -351,123 +257,9 @@ class Handle(SetUpCalls):
         `apis` are the APIs that the broker serves. From then on, a quorum's fault rules and request searches for these
         APIs apply to the brokers instead of the controllers. Not a stable API.
         """
-        if self.rules.scope is not None:
-            self.rules.scope.broker_apis.update(apis)
-        journal = diagnostic_interceptor("the journal", self.journal.of_node(broker_id))
-        faults = RequestFaults(self.rules, broker_id)
-        return Gate(journal, faults) if has_readers(self.journal) else Gate(faults)
+        return self._state.broker_gate(broker_id, apis)
 
-    # -- requests and events -----------------------------------------------------------------------------------------
-
-    def mark(self) -> Mark:
-        """Mark the current position in the history. A wait or search with `since=mark` ignores everything earlier.
-
-        >>> m = c.mark()
-        >>> c.fence(2)
-        >>> c.wait_event("broker_unfenced", broker=2, since=m)
-        """
-        return self._state.history.mark()
-
-    @overload
-    def requests(
-        self,
-        /,
-        api: str | type[RequestMessage[RequestT, ResponseT]] | None = None,
-        *,
-        since: Mark | str | None = None,
-        error: str | ErrorCode | None = None,
-        broker: int | None = None,
-        version: int | None = None,
-        client_id: str | None = None,
-        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
-        **fields: object,
-    ) -> list[Request[RequestT, ResponseT]]: ...
-    @overload  # For Jedi, which does not infer type parameters through a union.
-    def requests(  # type: ignore[overload-cannot-match]  # only Jedi reads this overload
-        self, /, api: type[RequestMessage[RequestT, ResponseT]], **options: Never
-    ) -> list[Request[RequestT, ResponseT]]: ...
-    def requests(
-        self,
-        /,
-        api: str | type[RequestMessage[RequestT, ResponseT]] | None = None,
-        *,
-        since: Mark | str | None = None,
-        error: str | ErrorCode | None = None,
-        broker: int | None = None,
-        version: int | None = None,
-        client_id: str | None = None,
-        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
-        **fields: object,
-    ) -> list[Request[RequestT, ResponseT]]:
-        """Return the requests of an API so far, or `since` a mark, oldest first.
-
-        `error` selects those with this error anywhere in the response; `"any"` is any error, or no response. The other
-        options are as in `on`. Raises ControllerError if the journal has dropped a request that could match.
-        """
-        match = match_requests(api, broker=broker, version=version, client_id=client_id, when=when, **fields)
-        return RequestSearch(self._state, match, since, error).so_far()
-
-    @overload
-    def wait_request(
-        self,
-        /,
-        api: str | type[RequestMessage[RequestT, ResponseT]],
-        *,
-        timeout_s: float = 10.0,
-        since: Mark | str | None = None,
-        count: int = 1,
-        error: str | ErrorCode | None = None,
-        broker: int | None = None,
-        version: int | None = None,
-        client_id: str | None = None,
-        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
-        **fields: object,
-    ) -> Request[RequestT, ResponseT]: ...
-    @overload  # For Jedi, which does not infer type parameters through a union.
-    def wait_request(  # type: ignore[overload-cannot-match]  # only Jedi reads this overload
-        self, /, api: type[RequestMessage[RequestT, ResponseT]], **options: Never
-    ) -> Request[RequestT, ResponseT]: ...
-    def wait_request(
-        self,
-        /,
-        api: str | type[RequestMessage[RequestT, ResponseT]],
-        *,
-        timeout_s: float = 10.0,
-        since: Mark | str | None = None,
-        count: int = 1,
-        error: str | ErrorCode | None = None,
-        broker: int | None = None,
-        version: int | None = None,
-        client_id: str | None = None,
-        when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
-        **fields: object,
-    ) -> Request[RequestT, ResponseT]:
-        """Wait until a matching request has been handled, and return it. With `count=3`, wait for the third match.
-
-        Without `since`, past requests match too. The other options are as in `requests`. On a timeout, the error lists
-        the requests that arrived instead.
-        """
-        options: dict[str, Any] = {"broker": broker, "version": version, "client_id": client_id, "when": when, **fields}
-        return self.wait_requests(api, timeout_s=timeout_s, since=since, count=count, error=error, **options)[-1]
-
-    def wait_requests(
-        self,
-        /,
-        api: str | type[RequestMessage[RequestT, ResponseT]] | None = None,
-        *,
-        timeout_s: float = 10.0,
-        since: Mark | str | None = None,
-        count: int = 1,
-        error: str | ErrorCode | None = None,
-        **options: Any,
-    ) -> list[Request[RequestT, ResponseT]]:
-        """Wait until `count` matching requests are handled, and return them. The options are as in `wait_request`."""
-        check_count(count)
-        search = RequestSearch(self._state, match_requests(api, **options), since, error)
-        found = self._group.wait_for(partial(search.handled, count), timeout_s)
-        if not found:
-            raise search.timeout(count, timeout_s)
-        return found
+    # -- events ------------------------------------------------------------------------------------------------------
 
     def find_events(
         self, /, event: EventName | str | None = None, *, since: Mark | str | None = None, **fields: object
@@ -588,11 +380,7 @@ class Handle(SetUpCalls):
         >>> c.ui()
         >>> breakpoint()
         """
-        place = run_blocking(partial(UiEndpoint.at, "127.0.0.1", 0))
-        controllers = {each.config.node_id: each.call for each in self._threads}
-        start_page_process(place, "pykraft", self.journal, controllers, self._page_of_clients(), self._node_addresses)
-        open_in_browser(place.link)
-        return place.link
+        return open_ui(self._threads, self.journal, self._page_of_clients(), self._node_addresses)
 
     def _node_addresses(self) -> dict[int, str]:
         """Return the address of each node to which the web UI can resend a request."""
@@ -686,9 +474,18 @@ class Handle(SetUpCalls):
                 stack.callback(end, each)
 
 
-def _with_explained_wait(rule: RuleT) -> RuleT:
-    vars(rule)["wait"] = explained(rule.wait)
-    return rule
+def open_ui(
+    threads: Sequence[ControllerThread],
+    journal: Journal,
+    clients: Callable[[], ClientsView | None] | None,
+    addresses: Callable[[], dict[int, str]],
+) -> str:
+    """Serve the web UI for these controllers and this journal, open it in a browser, and return its URL."""
+    place = run_blocking(partial(UiEndpoint.at, "127.0.0.1", 0))
+    controllers = {each.config.node_id: each.call for each in threads}
+    start_page_process(place, "pykraft", journal, controllers, clients, addresses)
+    open_in_browser(place.link)
+    return place.link
 
 
 def group_of(handle: Handle) -> ControllerGroup:

@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 from weakref import WeakSet
 
 import trio
@@ -23,6 +23,8 @@ from pykraft.core.controller.authorizer import NODE_PRINCIPAL
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.controller.known_keys import check_keys
 from pykraft.core.log.files import without_sync
+from pykraft.faults.rule import Rules
+from pykraft.journal.journal import Journal
 from pykraft.server.network.own_connections import OwnConnections
 from pykraft.server.node import Node, run_node
 from pykraft.server.settings import NodeSettings
@@ -41,8 +43,23 @@ _SET_BY_ARGUMENT: Final = {
 log = logging.getLogger(__name__)
 
 
-started: Final[WeakSet[Handle]] = WeakSet()
-"""The controllers and quorums that were started and are still referenced, for the report of a failed test."""
+class Watched(Protocol):
+    """What has fault rules and a journal: a `Handle`, or the brokers of a simulated migration."""
+
+    rules: Rules
+    journal: Journal
+
+    @property
+    def cluster_id(self) -> str:
+        """The id of the cluster."""
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a node runs."""
+
+
+started: Final[WeakSet[Watched]] = WeakSet()
+"""What was started and is still referenced, for the check of a test's rules and the report of a failed test."""
 
 
 @explained_block

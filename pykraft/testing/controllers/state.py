@@ -2,14 +2,18 @@
 
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
 from pykraft.core.log.files import without_sync
+from pykraft.faults.requests import RequestFaults
 from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.scope import Scope
+from pykraft.gate import Gate
+from pykraft.journal.journal import has_readers
+from pykraft.server.diagnostics import diagnostic_interceptor
 from pykraft.server.events import Emit
 from pykraft.server.forced_fencing import FencedBrokers
 from pykraft.testing.controllers.history import History, QuorumFeed, Timeline
@@ -48,6 +52,14 @@ class HandleState:
         """Remove all rules, but remember them, so that the pytest plugin still checks that they have fired."""
         self.rules.cleared.update(self.rules)
         self.rules.clear()
+
+    def broker_gate(self, broker_id: int, apis: Iterable[int]) -> Gate:
+        """Return the gate that applies this journal and these rules to an in-memory broker that serves the `apis`."""
+        if self.rules.scope is not None:
+            self.rules.scope.broker_apis.update(apis)
+        journal = diagnostic_interceptor("the journal", self.journal.of_node(broker_id))
+        faults = RequestFaults(self.rules, broker_id)
+        return Gate(journal, faults) if has_readers(self.journal) else Gate(faults)
 
     def broker_directory(self, broker_id: int) -> Path:
         """Return the path for the log directory of a real broker."""

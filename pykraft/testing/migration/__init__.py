@@ -5,12 +5,14 @@
 2. A test calls `handle`, which asks `stages` to reach a stage. `stages` runs the orchestrator of
    `pykraft migration run` through the adapters in `local_cluster`.
 3. The orchestrator's commands arrive in `nodes` as Python calls. `real_nodes` carries them out on Java `processes`, and
-   `simulated_nodes` on `simulated_brokers`. pykraft's controllers can run in `thread_controllers`.
+   `simulated_nodes` on `simulated_brokers`, or for a rehearsal on `light_brokers`. pykraft's controllers can run in
+   `thread_controllers`.
 4. If a stage is not reached, `advice` rewords the orchestrator's reasons for a test's author.
 
-Without Java, the brokers register through `zookeeper_sessions`, and `zookeeper_controller` stands in for Kafka's
-ZooKeeper-mode controller. `replication` brings restarted brokers back into their ISRs. `admin_requests` serves admin
-clients.
+Simulated brokers are those of a test cluster, and `simulated_clients` and `effects` give a test that cluster's calls.
+Outside KRaft mode, `zookeeper_mode` registers such a broker through `zookeeper_sessions`, and supplies its metadata.
+`zookeeper_controller` and `zookeeper_requests` stand in for Kafka's ZooKeeper-mode controller, and `admin_requests`
+serves admin clients.
 
 These invariants hold:
 

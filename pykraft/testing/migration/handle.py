@@ -9,12 +9,20 @@ from typing import Final, Literal, cast
 from pykraft.common.wording import some
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.faults.mistakes import Explained
+from pykraft.faults.requests import Api, api_key
+from pykraft.faults.rule import Rules
+from pykraft.journal.journal import Journal
 from pykraft.lab.cluster import Lab, ZooKeeperNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
 from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_started, wait_usable
+from pykraft.protocol.api import api_name
+from pykraft.testing.clusters.client_calls import ClientCalls, WithClients
 from pykraft.testing.controllers.controller_handle import Controller, thread_of
+from pykraft.testing.controllers.handle import group_of, open_ui
 from pykraft.testing.controllers.quorum_handle import Quorum
+from pykraft.testing.controllers.request_calls import RequestCalls
+from pykraft.testing.controllers.state import HandleState
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.controllers_handle import MigratingControllers
 from pykraft.testing.migration.injected_faults import InjectedFaults
@@ -23,6 +31,7 @@ from pykraft.testing.migration.layout import kafka_settings, migratable_version
 from pykraft.testing.migration.local_cluster import FixtureCluster, UnattendedCluster
 from pykraft.testing.migration.processes import Processes
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
+from pykraft.testing.migration.simulated_clients import SimulatedClients
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.toolkit.migration.orchestrator.actions.zookeeper_handback import LostChangesError
@@ -39,6 +48,9 @@ STEP_TIMEOUT_S: Final = 120.0
 LINES_SHOWN_MAX: Final = 8
 _MODES: Final[Mapping[ModeName, Mode]] = {"zookeeper": Mode.ZOOKEEPER, "migration": Mode.MIGRATION, "kraft": Mode.KRAFT}
 _NEEDS_JAVA: Final = "simulated brokers have no {}: leave out simulated=True"
+_NEEDS_SIMULATION: Final = (
+    "pykraft cannot reach into real brokers for their records, requests and faults: use a client, or simulated=True"
+)
 
 log = logging.getLogger(__name__)
 
@@ -173,13 +185,24 @@ def _start_empty(stages: Stages, broker: MigratingBroker, mode: ModeName, timeou
     return broker.restart(mode, timeout_s=timeout_s)
 
 
-class KafkaMigration(Explained):
-    """A ZooKeeper-mode cluster that a test migrates to KRaft. `pykraft.testing.kafka_migration` starts one."""
+class KafkaMigration(RequestCalls, ClientCalls):
+    """A ZooKeeper-mode cluster that a test migrates to KRaft. `pykraft.testing.kafka_migration` starts one.
+
+    With simulated brokers, it has a `Cluster`'s calls for records, groups and faults, and its `on` and `requests` cover
+    the requests of the brokers' clients. With real brokers, these raise FaultError. The requests that a controller
+    sends or receives belong to `controller`.
+    """
 
     def __init__(
-        self, stages: Stages, zookeeper: ZooKeeperNode | FakeZooKeeper, lab: Lab | None, topics: Collection[str] = ()
+        self,
+        stages: Stages,
+        zookeeper: ZooKeeperNode | FakeZooKeeper,
+        lab: Lab | None,
+        topics: Collection[str] = (),
+        *,
+        clients: SimulatedClients | None = None,
     ) -> None:
-        self._first_topics = set(topics)
+        self._first_topics, self._clients = set(topics), clients
         self._stages, self._lab = stages, lab
         self._controllers = stages.nodes.groups[Kind.CONTROLLER]
         self._settled_nodes: list[object] | None = None
@@ -228,6 +251,24 @@ class KafkaMigration(Explained):
     def bootstrap_servers(self) -> str:
         """The value of bootstrap.servers for clients."""
         return ",".join(broker.address for broker in self.brokers)
+
+    @property
+    def rules(self) -> Rules:
+        """The fault rules for the requests of the brokers' clients. Raises FaultError for real brokers."""
+        return self._simulated().rules
+
+    @property
+    def journal(self) -> Journal:
+        """The latest requests that the brokers have received, oldest first. Raises FaultError for real brokers."""
+        return self._simulated().journal
+
+    def ui(self) -> str:
+        """Open the web UI with the brokers' requests and the Clients view in a browser, and return its URL.
+
+        Raises FaultError for real brokers.
+        """
+        clients_view, threads = self._with_clients().faults.clients_view, group_of(self.controller).threads
+        return open_ui(threads, self.journal, clients_view, lambda: {e.broker_id: e.address for e in self.brokers})
 
     def broker(self, broker_id: int) -> MigratingBroker:
         """Return a broker by its id. Raises FaultError."""
@@ -310,6 +351,32 @@ class KafkaMigration(Explained):
         Raises UnmetRuleError if a fault rule never fired.
         """
         self._stop()
+
+    def _simulated(self) -> SimulatedClients:
+        if self._clients is None:
+            raise FaultError(_NEEDS_SIMULATION)
+        return self._clients
+
+    def _state_for(self, api: Api | None) -> HandleState:
+        state = self._simulated().requests
+        assert state.rules.scope is not None
+        if api is not None and (key := api_key(api)) not in state.rules.scope.broker_apis:
+            raise FaultError(
+                f"no client sends {api_name(key)} to a broker: use the same call of the migration's controller"
+            )
+        return state
+
+    def _wait_for[T](self, found: Callable[[], T], timeout_s: float) -> T:
+        return self._simulated().requests.history.changes.wait_for(found, timeout_s)
+
+    def _with_clients(self) -> WithClients:
+        return self._simulated().parts
+
+    def _create_if_missing(self, topic: str) -> None:
+        self._simulated().create_if_missing(topic)
+
+    def _wait_for_metadata(self) -> None:
+        self._simulated().wait_for_metadata()
 
     def _wait_usable(self, timeout_s: float, *, awaits_starts: bool = False) -> None:
         """Wait until the brokers serve metadata to clients, including the initial topics that still exist."""

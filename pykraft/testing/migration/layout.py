@@ -18,11 +18,19 @@ from pykraft.core.controller.secrets import HIDDEN
 from pykraft.core.migration.zk_contents import PlainPasswords
 from pykraft.faults.errors import FaultError, check_count
 from pykraft.lab import jars, releases
+from pykraft.lab.configs import AUTHORIZER_SETTINGS, GROUP_SETTINGS, ZK_AUTHORIZER
 from pykraft.lab.errors import LabError
+from pykraft.testing.clusters.cluster_layout import internal_replication
 from pykraft.testing.clusters.cluster_topics import check_topics
 from pykraft.testing.migration.local_copy import LocalCopy, default_files
 from pykraft.toolkit.migration.preflight.tree import Survey, check_zookeeper
-from pykraft.toolkit.migration.settings.setting_readers import IBP, MIGRATION_FLAG, SECRET, ZOOKEEPER_CONNECT
+from pykraft.toolkit.migration.settings.setting_readers import (
+    AUTHORIZER,
+    IBP,
+    MIGRATION_FLAG,
+    SECRET,
+    ZOOKEEPER_CONNECT,
+)
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.dump import load_tree, tree_from_json
 from pykraft.zookeeper.fake.server import FakeZooKeeper
@@ -70,9 +78,21 @@ class Layout:
 
     @property
     def broker_settings(self) -> dict[str, str | None]:
-        """The brokers' settings. inter.broker.protocol.version defaults to the newest that all nodes support."""
+        """The settings of real and of simulated brokers.
+
+        inter.broker.protocol.version defaults to the newest that all nodes support.
+        """
         versions = [*self.versions.values(), *filter(None, [self.controller_version])]
-        return {IBP: releases.metadata_version(versions), **self.settings}
+        has_acls = releases.ACLS not in releases.left_out([*self.versions.values()])
+        return {
+            IBP: releases.metadata_version(versions),
+            AUTHORIZER: ZK_AUTHORIZER if has_acls else None,
+            **AUTHORIZER_SETTINGS,
+            **GROUP_SETTINGS,
+            "transaction.state.log.num.partitions": GROUP_SETTINGS["offsets.topic.num.partitions"],
+            **internal_replication(len(self.versions)),
+            **self.settings,
+        }
 
     @property
     def pykraft_options(self) -> dict[str, Any]:

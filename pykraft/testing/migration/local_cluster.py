@@ -49,7 +49,7 @@ class LocalCluster(PlannedCluster):
         super().__init__(replace(nodes.plan, accept=tuple(accept)), nodes.directory, connect, execute=nodes.execute)
         self._local_nodes = nodes
         if isinstance(nodes, SimulatedNodes):
-            self.following = nodes.replication.following_check()
+            self.following = nodes.following_check()
             self.config_check = None
 
     async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:

@@ -1,36 +1,55 @@
-"""Starts and stops the simulated brokers of a local migration."""
+"""Starts and stops the simulated brokers of a migration, which are those of a test cluster in any of three modes."""
 
+import random
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from pykraft.broker.broker import SimulatedBroker, join, running, server_of
+from pykraft.broker.broker import SimulatedBroker, clients_of, running, server_of
+from pykraft.broker.controller_client.channel import REQUEST_TIMEOUT_S
+from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.common.address import HostPort
+from pykraft.common.descriptors import allow_descriptors
 from pykraft.common.polling import poll
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.core.controller.authorizer import EVERYONE
+from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.core.controller.releases import Release
 from pykraft.core.image.metadata_image import MetadataImage
+from pykraft.faults.rule import Rules
+from pykraft.faults.scope import Scope
+from pykraft.protocol.api import release_apis
+from pykraft.server.running_clock import Stalls
+from pykraft.testing.clusters.cluster_brokers import ClusterBrokers
+from pykraft.testing.clusters.cluster_layout import BrokerSpec, descriptors_for
+from pykraft.testing.controllers.controller_handle import Controller
+from pykraft.testing.controllers.handle import read_in_thread
+from pykraft.testing.controllers.history import History
+from pykraft.testing.controllers.state import HandleState
 from pykraft.testing.errors import ControllerError
-from pykraft.testing.migration.admin_requests.service import AdminServices
+from pykraft.testing.migration.local_copy import protocol_version
 from pykraft.testing.migration.nodes import read_config
-from pykraft.testing.migration.replication import Leader, Replication
+from pykraft.testing.migration.replication import Leader, count_behind
+from pykraft.testing.migration.zookeeper_mode import ZooKeeperModes
 from pykraft.testing.migration.zookeeper_sessions import RACK, ZooKeeperSessions
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode, controller_addresses, mode_of
+from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER, SUPER_USERS
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 METADATA_TIMEOUT_S: Final = 2.0
+CATCH_UP_S_MAX: Final = 2.0
+"""How long to wait without progress while a starting broker rejoins its ISRs. A fault may keep it out forever."""
 SHUTDOWN_TIMEOUT_S: Final = 120.0
 """The timeout of a controlled shutdown. In a large cluster, the controller has many leader changes to write."""
 
 
 class SimulatedBrokers:
-    """A `NodeGroup` of simulated brokers, which start out running in ZooKeeper mode. Call `close` at the end.
+    """A `NodeGroup` of brokers that serve clients, and start out running in ZooKeeper mode. Call `close` at the end.
 
-    `files` has their server.properties files. Each runs as a `SimulatedBroker` with `options[id]`. `leader` returns the
-    active controller, if there is one. Only with `serves_admins` do the brokers listen on the ports that their files
-    name, and serve admin clients.
+    `files` has their server.properties files, and `versions` their Kafka versions. `leader` returns the active
+    controller, if there is one. Pauses of the brokers' thread are added to `stalls`. Raises ConfigError.
     """
 
     def __init__(
@@ -38,27 +57,23 @@ class SimulatedBrokers:
         files: Mapping[int, Path],
         zookeeper: FakeZooKeeper,
         leader: Leader,
-        options: Mapping[int, Mapping[str, Any]],
-        replication: Replication,
-        *,
-        serves_admins: bool,
+        versions: Mapping[int, str],
+        stalls: Stalls,
     ) -> None:
-        self._paths, self._zookeeper, self._leader, self._options = dict(files), zookeeper, leader, dict(options)
-        self._replication, self._serves_admins = replication, serves_admins
-        self._brokers: dict[int, SimulatedBroker] = {}
-        """The brokers in migration mode and KRaft mode."""
-        self._in_zookeeper_mode: dict[int, SimulatedBroker] = {}
-        self._first: SimulatedBroker | None = None
-        """The first started broker, whose thread all others share. A hundred threads would compete for the GIL."""
-        self._stopped: set[int] = set()
-        configs = {node_id: read_config(path) for node_id, path in files.items()}
-        brokers = {node_id: self._prepare(node_id, config) for node_id, config in configs.items()}
+        self._paths, self._zookeeper, self._leader, self._versions = dict(files), zookeeper, leader, dict(versions)
+        self.sessions = ZooKeeperSessions(zookeeper)
+        self._modes = ZooKeeperModes(self.sessions)
+        self.requests = HandleState(History((), None), Rules())
+        """The journal and the fault rules of the requests that the brokers receive."""
+        self.requests.rules.scope = Scope(frozenset())
+        self.all = ClusterBrokers(self._build, [*map(self._place, files)], self._versions[min(files)])
+        allow_descriptors(descriptors_for(len(files)))
         with ExitStack() as self._stack:
-            self._sessions = ZooKeeperSessions(zookeeper, replication, configs)
-            self._stack.callback(self._sessions.close)
-            self._admins = AdminServices(self._sessions)
-            for node_id, broker in brokers.items():
-                self._launch(broker, configs[node_id])
+            self._stack.enter_context(running(self.all, stalls))
+            self.sessions.begin()
+            self._stack.callback(self.sessions.close)
+            self.wait_usable()
+            self._wait_in_sync(list(files))
             self._stack = self._stack.pop_all()
 
     def __iter__(self) -> Iterator[int]:
@@ -69,31 +84,25 @@ class SimulatedBrokers:
         self._stack.close()
 
     def add(self, node_id: int, path: Path) -> None:
-        """Add a stopped broker with the options of the first one."""
-        self._stopped.add(node_id)
-        self._options[node_id] = self._options[min(self._paths)]
+        """Add a stopped broker with the Kafka version of the first one."""
+        self._versions[node_id] = self._versions[min(self._paths)]
         self._paths = {**self._paths, node_id: path}
 
-    def change_options(self, node_id: int, **options: object) -> None:
-        """Update a stopped broker's `SimulatedBroker` options. Its next start also rereads its server.properties."""
-        self._brokers.pop(node_id, None)
-        self._options[node_id] = {**self._options[node_id], **options}
+    def install(self, node_id: int, version: str) -> None:
+        """Give a stopped broker another Kafka version."""
+        self._versions[node_id] = version
 
     def wait_session_end(self, node_id: int) -> None:
         """Fence a killed broker, which would otherwise have to wait for the session timeout at its next start."""
-        if mode_of(read_config(self._paths[node_id])) is Mode.ZOOKEEPER:
-            return
-        leader = self._leader()
-        if leader is not None and leader.read(partial(_is_unfenced, node_id)):
-            leader.fence(node_id)
+        if mode_of(read_config(self._paths[node_id])) is not Mode.ZOOKEEPER:
+            fence_if_unfenced(self._leader(), node_id)
 
     def start(self, node_id: int) -> None:
-        self._stopped.discard(node_id)
-        broker = self._prepare(node_id, config := read_config(self._paths[node_id]))
-        self._launch(broker, config)
-        if broker.is_zk_broker:
-            self._sessions.register(node_id, config)
-        self._sessions.control()
+        if (broker := self.all.by_id.get(node_id)) is None:
+            self.all.add(self._place(node_id), None)
+        else:
+            self._configure(broker)
+            broker.start()
 
     def address(self, node_id: int) -> str:
         """Return the `host:port` of a broker's listener."""
@@ -104,96 +113,104 @@ class SimulatedBrokers:
         """Wait a moment until each running broker lists all running brokers. A test's fault may prevent that."""
 
         def is_usable() -> bool:
-            brokers = [each for each in (self._brokers | self._in_zookeeper_mode).values() if each.running]
+            brokers = [each for each in self.all if each.running]
             return all(each.live_brokers.issuperset(other.broker_id for other in brokers) for each in brokers)
 
         poll(is_usable, METADATA_TIMEOUT_S)
 
     def wait_started(self, node_id: int, timeout_s: float) -> None:
-        if node_id in self._brokers:
-            self._brokers[node_id].wait(lambda broker: not broker.fenced or broker.failure is not None, timeout_s)
-            self.check(node_id)
-            self._replication.catch_up(node_id, self._brokers.copy(), wait=True)
+        broker = self.all[node_id]
+        if server_of(broker).state.knows_quorum:
+            broker.wait(lambda _: not broker.fenced or broker.failure is not None, timeout_s)
+        self.check(node_id)
+        self._wait_in_sync([node_id])
 
     def stop(self, node_id: int) -> None:
-        broker = self._brokers.get(node_id)
-        if broker is not None and broker.running and not broker.fenced and self._leader() is not None:
+        if self.runs(node_id) and not (broker := self.all[node_id]).fenced and self._leader() is not None:
             broker.shut_down(SHUTDOWN_TIMEOUT_S)
         self.kill(node_id)
 
     def kill(self, node_id: int) -> None:
-        """Kill a broker, and delete its ephemeral znodes at once, without a ZooKeeper session timeout."""
-        self._stopped.add(node_id)
-        broker = self._in_zookeeper_mode.pop(node_id, None) or self._brokers.get(node_id)
-        if broker is not None and broker.running:
-            broker.kill()
-        self._sessions.expire(node_id)
-        self._sessions.control()
+        """Kill a broker. Its ephemeral znodes go at once, without a ZooKeeper session timeout."""
+        if self.runs(node_id):
+            self.all[node_id].kill()
 
     def runs(self, node_id: int) -> bool:
-        """Return whether a broker is running.
-
-        The call also advances the simulation: it elects a ZooKeeper-mode controller if needed, and lets an unfenced
-        broker rejoin its ISRs.
-        """
-        self._sessions.control()
-        broker = self._brokers.get(node_id)
-        if broker is not None and broker.running and not broker.fenced:
-            with suppress(ControllerError, OSError):  # The next call tries again.
-                self._replication.catch_up(node_id, self._brokers.copy(), wait=False)
-        return node_id not in self._stopped and (broker is None or broker.running)
+        return node_id in self.all.by_id and self.all[node_id].running
 
     def check(self, node_id: int) -> None:
-        if (broker := self._brokers.get(node_id)) is not None and broker.failure is not None:
-            server_of(broker).raise_failure()
+        if node_id in self.all.by_id and self.all[node_id].failure is not None:
+            server_of(self.all[node_id]).raise_failure()
 
     def format(self, node_id: int) -> None:
-        """Erase a broker's replicas, and give it a new directory id for its next start."""
-        self._replication.format(node_id)
-        self.change_options(node_id, seed=self._options[node_id].get("seed", 0) + 1)
+        """Erase a stopped broker's records and its metadata log, and give it new directory ids."""
+        if (broker := self.all.by_id.get(node_id)) is not None:
+            self.all.call(clients_of(broker).log_dirs.replace)
+            broker.metadata_log = FollowedLog()
 
-    def _prepare(self, node_id: int, config: KafkaConfig) -> SimulatedBroker:
-        """Return the broker for a start. As in Kafka, it keeps its metadata log only for a start in KRaft mode."""
-        mode, broker = mode_of(config), self._brokers.pop(node_id, None)
-        if broker is None or mode is not Mode.KRAFT:
-            broker = self._new(node_id, config)
-        if mode is Mode.ZOOKEEPER:
-            self._in_zookeeper_mode[node_id] = broker
-            server_of(broker).channel.cut_off()  # It knows of no KRaft controller.
-        else:
-            self._brokers[node_id] = broker
-        broker.kind = "kraft" if mode is Mode.KRAFT else "zookeeper"
-        self._replication.begin(node_id, broker, config, self._options[node_id].get("release"))
+    def _wait_in_sync(self, node_ids: list[int]) -> None:
+        """Wait while brokers make progress in joining the ISRs whose leaders run."""
+
+        def count(image: MetadataImage) -> int:
+            leaders = [each.broker_id for each in self.all if each.running]
+            return sum(count_behind(each, leaders, image) for each in node_ids)
+
+        def behind() -> float:
+            if self.sessions.has_controller:
+                state = server_of(self.all[node_ids[0]]).state
+                return count(state.image) if state.is_serving else float("inf")
+            with suppress(ControllerError):
+                if (controller := self._leader()) is not None:
+                    return read_in_thread(controller, count)
+            return 0
+
+        before, left = None, behind()
+        while left not in (0, before):
+            before, left = left, poll(behind, CATCH_UP_S_MAX, until=float(left).__gt__)
+
+    def _place(self, node_id: int) -> BrokerSpec:
+        return BrokerSpec(node_id, HostPort.parse(self.address(node_id)).port, None)
+
+    def _build(self, place: BrokerSpec, _release: str) -> SimulatedBroker:
+        cluster_id, version = cluster_id_in(self._zookeeper) or "", self._versions[place.broker_id]
+        broker = SimulatedBroker(place.broker_id, cluster_id, ("", 0), port=place.port, release=version)
+        apis = release_apis(broker.release).items()
+        served = [key for key, api in apis if "broker" in api.listeners]
+        clients = broker.serve_clients(gate=self.requests.broker_gate(place.broker_id, served))
+        # Rules that hold a request to the controller rely on Kafka's timeout, after which the broker would repeat it.
+        clients.channel.request_timeout_s, clients.metadata_fetcher.voters = REQUEST_TIMEOUT_S, None
+        if (log_dirs := len(read_config(self._paths[place.broker_id]).log_directories)) > 1:
+            clients.lifecycle.format_directories(log_dirs)
+        # Under a KRaft controller, Kafka names a random broker. `migration run` recognises that controller by it.
+        server_of(broker).state.draw_controller = lambda alive: random.choice([*alive]) if alive else None
+        self._configure(broker)
         return broker
 
-    def _launch(self, broker: SimulatedBroker, config: KafkaConfig) -> None:
-        server = server_of(broker)
-        if self._serves_admins:
-            broker.port = HostPort.parse(self.address(broker.broker_id)).port
-            server.start_admin = self._admins.starter(server, config)
-        elif mode_of(config) is Mode.ZOOKEEPER:
-            return
-        if server.loop is not None:
-            broker.start()
-        elif self._first is None:
-            self._stack.enter_context(running([broker]))
-            self._first = broker
-        else:
-            join(broker, self._first)
-
-    def _new(self, node_id: int, config: KafkaConfig) -> SimulatedBroker:
-        is_alone = mode_of(config) is Mode.ZOOKEEPER
-        addresses = [HostPort("", 0)] if is_alone else [*map(HostPort.parse, controller_addresses(config))]
-        return SimulatedBroker(
-            node_id,
-            cluster_id_in(self._zookeeper) or "",
-            addresses[0],
-            controllers=addresses,
-            kind="zookeeper",
-            rack=config.get(RACK) or None,
-            listener_name=config.inter_broker_listener_name,
-            **self._options[node_id],
+    def _configure(self, broker: SimulatedBroker) -> None:
+        """Apply a stopped broker's file. As in Kafka, it keeps its metadata log only for a start in KRaft mode."""
+        file, server = read_config(self._paths[broker.broker_id]), server_of(broker)
+        mode, version = mode_of(file), self._versions[broker.broker_id]
+        broker.release, broker.rack, broker.listener_name = (
+            version,
+            file.get(RACK) or None,
+            file.inter_broker_listener_name,
         )
+        broker.inter_broker_protocol_level = protocol_version([file])
+        server.state.knows_quorum = mode is not Mode.ZOOKEEPER
+        if mode is not Mode.ZOOKEEPER:
+            broker.controllers = [*map(HostPort.parse, controller_addresses(file))]
+            broker.controller = broker.controllers[0]
+        if mode is not Mode.KRAFT:
+            broker.metadata_log = FollowedLog()
+        config = _config_of(file, broker.broker_id, version)
+        clients_of(broker).switch(config, None if mode is Mode.KRAFT else self._modes.starter(server, config, version))
+
+
+def _config_of(file: KafkaConfig, broker_id: int, version: str) -> ControllerConfig:
+    # Every client is User:ANONYMOUS, which the local nodes have as a super user.
+    access = {AUTHORIZER: STANDARD_AUTHORIZER if file.is_set(AUTHORIZER) else "", SUPER_USERS: EVERYONE}
+    config = ControllerConfig(release=Release.from_text(version), properties=file)
+    return config.with_changes({**file, **access, "node.id": str(broker_id)})
 
 
 def cluster_id_in(zookeeper: FakeZooKeeper) -> str | None:
@@ -203,5 +220,9 @@ def cluster_id_in(zookeeper: FakeZooKeeper) -> str | None:
     return None
 
 
-def _is_unfenced(node_id: int, image: MetadataImage) -> bool:
-    return node_id in image.brokers and not image.brokers[node_id].fenced
+def fence_if_unfenced(leader: Controller | None, broker_id: int) -> None:
+    """End a stopped broker's session at the active controller, if there is one."""
+    if leader is not None and leader.read(
+        lambda image: broker_id in image.brokers and not image.brokers[broker_id].fenced
+    ):
+        leader.fence(broker_id)

@@ -1,6 +1,6 @@
 """The nodes of a local migration without Java: pykraft's controllers and simulated brokers."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final, Self
@@ -9,13 +9,16 @@ from pykraft.config.properties import LATIN_1
 from pykraft.core.controller.known_keys import check_keys
 from pykraft.core.image.metadata_version import LATEST_PRODUCTION, metadata_version_from_text
 from pykraft.faults.errors import FaultError
+from pykraft.server.running_clock import Stalls
 from pykraft.testing.controllers.controller_handle import Controller
+from pykraft.testing.migration.light_brokers import LightBrokers
 from pykraft.testing.migration.local_copy import LocalCopy, default_files, is_replaced, protocol_version
 from pykraft.testing.migration.nodes import LocalNodes, edit_config, local_plan, read_config
 from pykraft.testing.migration.ports import Ports
-from pykraft.testing.migration.replication import FromImage, Leader, Replication
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers, cluster_id_in
+from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
 from pykraft.testing.migration.thread_controllers import ThreadControllers
+from pykraft.toolkit.migration.orchestrator.following_check import FollowingCheck
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
 from pykraft.toolkit.migration.settings.setting_readers import IBP
@@ -42,14 +45,13 @@ class SimulatedNodes(LocalNodes):
         *,
         broker_options: Mapping[int, Mapping[str, Any]] | None = None,
         controller_options: Mapping[str, Any] | None = None,
-        replication: Callable[[Leader], Replication] = FromImage,
-        serves_admins: bool = False,
+        versions: Mapping[int, str] | None = None,
     ) -> None:
         """Write the nodes' files and start the brokers. Raises ConfigError.
 
         The files come from `copy`, or else have Kafka's defaults; their zookeeper.connect ends with `chroot`.
-        `broker_options` go to `SimulatedBroker`, by broker id, and `controller_options` to `controller()`.
-        `serves_admins` opens the brokers to admin clients, so leave it off if ZooKeeper has real credentials.
+        `controller_options` go to `controller()`. With the brokers' Kafka `versions` by id, the brokers serve clients,
+        so leave them out if ZooKeeper has real credentials. Without, they are `LightBrokers` with `broker_options`.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
         self._copy = copy = copy or LocalCopy(
@@ -64,10 +66,7 @@ class SimulatedNodes(LocalNodes):
                 text = copy.file(node_id, plan.zookeeper, directory / f"data-{node_id}", self.ports.of)
                 path.write_text(text, LATIN_1, newline="")
             self.version = protocol_version(map(read_config, paths[Kind.BROKER].values())) or LATEST_PRODUCTION
-            options = {
-                each: {"inter_broker_protocol_level": self.version, **(broker_options or {}).get(each, {})}
-                for each in broker_ids
-            }
+            stalls = Stalls()
             threads = ThreadControllers(
                 paths[Kind.CONTROLLER],
                 zookeeper,
@@ -75,16 +74,16 @@ class SimulatedNodes(LocalNodes):
                 self.ports,
                 controller_options or {},
                 cluster_id_in(zookeeper),
+                stalls,
+                is_in_test=versions is not None,
             )
-            self.replication = replication(lambda: self.leader)
-            self._brokers = simulated = SimulatedBrokers(
-                paths[Kind.BROKER],
-                zookeeper,
-                lambda: self.leader,
-                options,
-                self.replication,
-                serves_admins=serves_admins,
-            )
+            simulated: LightBrokers | SimulatedBrokers
+            if versions is None:
+                level = {"inter_broker_protocol_level": self.version}
+                options = {each: level | dict((broker_options or {}).get(each, {})) for each in broker_ids}
+                simulated = LightBrokers(paths[Kind.BROKER], zookeeper, lambda: threads.leader, options)
+            else:
+                simulated = SimulatedBrokers(paths[Kind.BROKER], zookeeper, lambda: threads.leader, versions, stalls)
             stack.callback(simulated.close)
             super().__init__(zookeeper, directory, plan, simulated, threads)
             self._stack = stack.pop_all()
@@ -96,6 +95,18 @@ class SimulatedNodes(LocalNodes):
         with self._stack:
             self.controllers.close()
 
+    def following_check(self) -> FollowingCheck | None:
+        """Return a health check that compares the brokers' metadata with the controller's; None if they keep none."""
+        if isinstance(group := self.groups[Kind.BROKER], SimulatedBrokers):
+            return FollowingCheck(lambda _: SimulatedViews(group.all), LIMITS)
+        return None
+
+    @property
+    def _brokers(self) -> SimulatedBrokers:
+        group = self.groups[Kind.BROKER]
+        assert isinstance(group, SimulatedBrokers), "a rehearsal adds and changes no broker"
+        return group
+
     def _create_broker(self, node_id: int) -> None:
         self._copy.add_broker(node_id)
         text = self._copy.file(node_id, self.plan.zookeeper, self.directory / f"data-{node_id}", self.ports.of)
@@ -104,16 +115,17 @@ class SimulatedNodes(LocalNodes):
 
     def check_change(self, version: str | None, settings: Mapping[str, str | None]) -> None:
         check_keys(settings)
-        options_of(settings)
+        check_values(settings)
         if key := next(filter(is_replaced, settings), None):
             raise FaultError(CANNOT_OBEY.format(key))
 
     def change_broker(self, node_id: int, version: str | None, settings: Mapping[str, str | None]) -> None:
         edit_config(self.path(node_id), settings)
-        self._brokers.change_options(node_id, **options_of(settings), **({"release": version} if version else {}))
+        if version is not None:
+            self._brokers.install(node_id, version)
 
     def erase_broker(self, node_id: int) -> None:
-        self._brokers.format(node_id)
+        self.groups[Kind.BROKER].format(node_id)
 
     @property
     def controllers(self) -> ThreadControllers:
@@ -127,11 +139,9 @@ class SimulatedNodes(LocalNodes):
         return self.controllers.leader
 
 
-def options_of(settings: Mapping[str, str | None]) -> dict[str, Any]:
-    """Convert Kafka broker settings to the equivalent `SimulatedBroker` options. Raises ValueError."""
-    options: dict[str, Any] = {}
+def check_values(settings: Mapping[str, str | None]) -> None:
+    """Raise ValueError for a heartbeat interval or a protocol version with which no simulated broker could start."""
     if interval_ms := settings.get("broker.heartbeat.interval.ms"):
-        options["heartbeat_interval_s"] = int(interval_ms) / 1000
+        int(interval_ms)
     if version := settings.get(IBP):
-        options["inter_broker_protocol_level"] = metadata_version_from_text(version)
-    return options
+        metadata_version_from_text(version)

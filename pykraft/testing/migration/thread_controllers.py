@@ -6,11 +6,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from pykraft.config.errors import ConfigError
 from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.controller.known_keys import KNOWN
 from pykraft.core.image.metadata_version import LATEST_PRODUCTION, MetadataVersion
 from pykraft.faults.rule import Rule, Rules
+from pykraft.server.running_clock import Stalls
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.controllers.controller_handle import Controller, thread_of
 from pykraft.testing.controllers.controller_thread import ControllerThread
@@ -49,7 +52,8 @@ class ThreadControllers:
 
     `paths` has their server.properties files. `version` is the brokers' inter.broker.protocol.version. `options` are
     options of `pykraft.testing.controller`, and take precedence over the files. `cluster_id` is used to format an empty
-    disk in KRaft mode. Raises ConfigError.
+    disk in KRaft mode. `broker_stalls` has the pauses of simulated brokers, which do not count against their sessions.
+    `is_in_test` is false in a rehearsal, whose user wants every warning. Raises ConfigError.
     """
 
     def __init__(
@@ -60,8 +64,11 @@ class ThreadControllers:
         ports: Ports,
         options: Mapping[str, Any],
         cluster_id: str | None,
+        broker_stalls: Stalls | None = None,
+        *,
+        is_in_test: bool = True,
     ) -> None:
-        self._cluster_id = cluster_id
+        self._cluster_id, self._broker_stalls, self._is_in_test = cluster_id, broker_stalls, is_in_test
         self._paths, self._zookeeper, self._version = paths, zookeeper, version
         self._ports = ports
         self.renew(options)
@@ -73,6 +80,7 @@ class ThreadControllers:
         self.handle: Controller | Quorum = Controller(*nodes[0]) if len(nodes) == 1 else Quorum.of(nodes)
         for node_id, (settings, _) in zip(self._paths, nodes, strict=True):
             self._thread(node_id).address = f"{settings.host}:{settings.port}"
+            self._thread(node_id).broker_stalls = self._broker_stalls
         self.rules_ever_fired: set[Rule[Any]] = set()
         """All fault rules that have fired, including removed rules: a broker may still lack the metadata they
         blocked.
@@ -162,13 +170,14 @@ class ThreadControllers:
     def _node(self, node_id: int, mode: Mode) -> tuple[NodeSettings, ControllerConfig]:
         config = read_config(self._paths[node_id])
         own = {key: config[key] for key in config if without_listener(key) in KNOWN and key not in _SET_BY_ARGUMENT}
+        own = {key: value for key, value in own.items() if key.replace(".", "_") not in self._options}
         # Below 3.6-IV1 the copy is not a transaction, which only the controllers of those releases allow.
         release = LATEST_PRODUCTION if self._version.is_metadata_transaction_supported else self._version
         options: dict[str, Any] = {"release": release.text, IBP: self._version.text, **own, **self._options}
         zookeeper = self._zookeeper
         if isinstance(zookeeper, str):  # A test may have put a proxy in between.
             zookeeper = config.get(ZOOKEEPER_CONNECT) or zookeeper
-        return node_of(
+        settings, own_config = node_of(
             Path(config.metadata_log_directory or ""),
             node_id=node_id,
             port=config.listeners[config.controller_listener_names[0]].port,
@@ -176,3 +185,4 @@ class ThreadControllers:
             cluster_id=None if mode is Mode.MIGRATION else self._cluster_id,
             **options,
         )
+        return settings, replace(own_config, is_in_test_migration=self._is_in_test)

@@ -14,7 +14,7 @@ from pykraft.journal.text import one_line
 from pykraft.lab.errors import last_lines
 from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.controllers.handle import Handle, group_of
-from pykraft.testing.controllers.start import started
+from pykraft.testing.controllers.start import Watched, started
 from pykraft.testing.plugin.client_report import client_report, is_idle
 
 REQUESTS_SHOWN_MAX: Final = 30
@@ -22,19 +22,19 @@ EVENTS_SHOWN_MAX: Final = 30
 LOG_LINES_SHOWN_MAX: Final = 30
 _CLUSTER_MODULE: Final = "pykraft.testing.clusters.cluster_handle"
 
-_earlier: Final[WeakSet[Handle]] = WeakSet()
+_earlier: Final[WeakSet[Watched]] = WeakSet()
 """The handles that were started before the set-up of this test."""
-_started_by: Final[WeakKeyDictionary[Handle, str]] = WeakKeyDictionary()
+_started_by: Final[WeakKeyDictionary[Watched, str]] = WeakKeyDictionary()
 """The name of the fixture that started a handle."""
-_shared: Final[WeakSet[Handle]] = WeakSet()
+_shared: Final[WeakSet[Watched]] = WeakSet()
 """The handles that fixtures have started for several tests."""
-_last_request: Final[WeakKeyDictionary[Handle, int]] = WeakKeyDictionary()
+_last_request: Final[WeakKeyDictionary[Watched, int]] = WeakKeyDictionary()
 """The number of each handle's last request before the set-up of this test."""
 _shared_rules: Final[set[Rule[Any]]] = set()
 """The fault rules that the current test does not own: those that predate it, and those from shared fixtures."""
 _fixture_rules: Final[set[Rule[Any]]] = set()
 """The rules that existed when the test function began."""
-_test_rules: Final[dict[Handle, list[Rule[Any]]]] = {}
+_test_rules: Final[dict[Watched, list[Rule[Any]]]] = {}
 """The rules of the test function and of its function-scoped fixtures that existed when the function returned."""
 
 
@@ -54,7 +54,7 @@ def begin_set_up() -> None:
     _shared_rules.update(_all_rules())
 
 
-def note_fixture(name: str, started_before: Collection[Handle], *, is_shared: bool) -> None:
+def note_fixture(name: str, started_before: Collection[Watched], *, is_shared: bool) -> None:
     """Record that the fixture `name` has started all handles that are not in `started_before`.
 
     If several tests share the fixture, the existing fault rules are not attributed to the current test.
@@ -71,7 +71,7 @@ def clusters_of_test(fixture_values: Collection[object]) -> list[Handle]:
     """Return a handle for each running cluster that is among a test's fixtures, or that the test has started."""
     inner = [getattr(each, "sync", None) for each in fixture_values if type(each).__module__.startswith("pykraft.")]
     handles = [each for each in (*fixture_values, *inner) if isinstance(each, Handle)]
-    handles += [each for each in started if each not in _earlier]
+    handles += [each for each in started if each not in _earlier and isinstance(each, Handle)]
     handles.sort(key=lambda each: not isinstance(each, Controller))  # A quorum replaces its controllers.
     return list({each.cluster_id: each for each in handles if each.is_running}.values())
 
@@ -153,14 +153,21 @@ def host_advice() -> str | None:
     return None
 
 
+def _described_groups(cluster: Any) -> list[str]:
+    is_cluster = isinstance(cluster, Handle)
+    described: list[str] = sys.modules[_CLUSTER_MODULE].described_groups(cluster) if is_cluster else cluster.groups()
+    return described
+
+
 def client_sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:
     """Yield a (title, text) section for a failed test's report for each cluster that the test used.
 
     The section describes the activity of the cluster's clients since the test's set-up began.
     """
     used = _used(fixture_names, uses_shared=uses_shared)
-    for cluster in clusters_with_clients(cluster for cluster in started if cluster.cluster_id in used):
-        before, groups = _last_request.get(cluster, 0), sys.modules[_CLUSTER_MODULE].described_groups(cluster)
+    migrations: list[Any] = [each for each in started if not isinstance(each, Handle)]
+    for cluster in (each for each in [*clusters_with_clients(started), *migrations] if each.cluster_id in used):
+        before, groups = _last_request.get(cluster, 0), _described_groups(cluster)
         report = client_report(
             cluster.journal.after(before), groups, is_complete=not cluster.journal.has_dropped(None, before)
         )

@@ -1,6 +1,7 @@
 """Admin clients that never pause, and the ledger of what a migrating cluster has acknowledged to them.
 
-The ledger judges a procedure by what the brokers show afterwards. Every name is used once, so a change whose outcome
+The ledger judges a procedure by what the brokers show afterwards. `messages` has the ledger of records,
+offsets and transactions. Every name is used once, so a change whose outcome
 is unknown only takes its own entry off the ledger.
 """
 
@@ -36,10 +37,6 @@ from pykraft.testing.migration.handle import stages_of
 from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import controller_addresses
 
-AUTHORIZER = {
-    "authorizer_class_name": "kafka.security.authorizer.AclAuthorizer",
-    "allow_everyone_if_no_acl_found": True,
-}
 REQUEST_S = 10
 TOPIC, SET, DELETE, ANY, LITERAL, READ, DENY = 2, 0, 1, 1, 3, 3, 2
 CONFIG, QUOTA = "retention.bytes", "producer_byte_rate"

@@ -11,7 +11,6 @@ import pytest
 from confluent_kafka import Producer
 
 from pykraft.errors import PykraftError
-from pykraft.testing import FaultError
 from tests.support.waiting import until
 from tests.testing.migration import twins
 from tests.testing.migration.twins import TIMEOUT_S
@@ -27,16 +26,14 @@ def reaches_state(m, name, timeout_s=TIMEOUT_S):
 
 
 def assert_write(m, topic, *, succeeds, with_producer_id=True):
-    with suppress(FaultError):
-        assert m.lab  # Simulated brokers store no records.
-        timeout_ms = 1000 * (TIMEOUT_S if succeeds else IN_VAIN_S)
-        is_idempotent = succeeds and with_producer_id
-        settings = {"message.timeout.ms": timeout_ms, "enable.idempotence": is_idempotent, "log_level": 0}
-        producer = Producer({"bootstrap.servers": m.bootstrap_servers, **settings})
-        errors = []
-        producer.produce(topic, b"x", partition=0, on_delivery=lambda error, _: errors.append(error))
-        producer.flush(2 * TIMEOUT_S)
-        assert [error is None for error in errors] == [succeeds], errors
+    timeout_ms = 1000 * (TIMEOUT_S if succeeds else IN_VAIN_S)
+    is_idempotent = succeeds and with_producer_id
+    settings = {"message.timeout.ms": timeout_ms, "enable.idempotence": is_idempotent, "log_level": 0}
+    producer = Producer({"bootstrap.servers": m.bootstrap_servers, **settings})
+    errors = []
+    producer.produce(topic, b"x", partition=0, on_delivery=lambda error, _: errors.append(error))
+    producer.flush(2 * TIMEOUT_S)
+    assert [error is None for error in errors] == [succeeds], errors
 
 
 def assert_exits(m, mode):

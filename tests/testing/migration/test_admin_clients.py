@@ -1,17 +1,16 @@
 """Admin clients use the simulated brokers of a migration as they use Kafka's."""
 
 import json
-import logging
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from unittest.mock import Mock
 
 import pytest
-from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from pykraft import testing
+from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.cli.main import main
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages import alter_partition_reassignments_request as moves
@@ -23,14 +22,11 @@ from pykraft.protocol.messages import list_offsets_request as offsets
 from pykraft.protocol.messages import offset_for_leader_epoch_request as epochs
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
-from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
-from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
 from pykraft.protocol.messages.list_partition_reassignments_request import ListPartitionReassignmentsRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
-from pykraft.testing.migration import simulated_leaders
 from tests.support.waiting import until
 from tests.testing.migration.tool_stories import Tool, error_names
-from tests.testing.migration.twins import AUTHORIZER, QUICK, TIMEOUT_S, ask
+from tests.testing.migration.twins import QUICK, TIMEOUT_S, ask
 
 both_ways = pytest.mark.parametrize(
     "m",
@@ -42,7 +38,7 @@ both_ways = pytest.mark.parametrize(
 
 @pytest.fixture
 def m(request, tmp_path):
-    options = {"simulated": getattr(request, "param", True), "topics": {"orders": 1}, **QUICK, **AUTHORIZER}
+    options = {"simulated": getattr(request, "param", True), "topics": {"orders": 1}, **QUICK}
     with testing.kafka_migration(tmp_path, **options) as migration:
         yield migration
 
@@ -167,26 +163,7 @@ def test_a_request_waits_while_the_controller_is_not_in_migration_mode(m, caplog
 
 @pytest.mark.integration
 @pytest.mark.parametrize("stage", [None, "finalized"])
-def test_records_groups_and_transactions_are_refused_at_once(m, stage, caplog):
-    if stage:
-        m.advance(stage)
-    caplog.set_level(logging.WARNING)
-    results = []
-    producer = Producer({"bootstrap.servers": m.bootstrap_servers, "enable.idempotence": bool(stage)})
-    producer.produce("orders", b"x", on_delivery=lambda error, _: results.append(error.code()))
-    assert (producer.flush(TIMEOUT_S), results) == (0, [KafkaError.UNSUPPORTED_VERSION])
-    admin = AdminClient({"bootstrap.servers": m.bootstrap_servers})
-    with pytest.raises(KafkaException, match="UNSUPPORTED_VERSION"):
-        admin.delete_consumer_groups(["g"])["g"].result(TIMEOUT_S)
-    for request in (FindCoordinatorRequestData(key="t", key_type=1), 3), (InitProducerIdRequestData("t"), 4):
-        assert error_names(ask(m.broker(1).address, *request)) == ["UNSUPPORTED_VERSION"]
-    for api in "Produce", "FindCoordinator":
-        assert f"do not serve {api}: leave out simulated=True" in caplog.text
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("stage", [None, "finalized"])
-def test_offsets_are_those_of_empty_logs(m, stage):
+def test_only_the_leader_lists_the_offsets_of_an_empty_log(m, stage):
     def listed(broker, timestamp, *, topic="orders", replica_id=-1):
         wanted = offsets.ListOffsetsTopic(topic, [offsets.ListOffsetsPartition(0, timestamp=timestamp)])
         response = ask(broker.address, offsets.ListOffsetsRequestData(replica_id, topics=[wanted]), 8)
@@ -318,8 +295,8 @@ def test_leaders_look_only_at_changed_partitions_in_dual_write(tmp_path, monkeyp
     partitions, topics = 200, 10
     with testing.kafka_migration(tmp_path, simulated=True, topics={"large": partitions}, **QUICK) as m:
         m.advance("dual-write")
-        looks = Mock(wraps=simulated_leaders._follows)
-        monkeypatch.setattr(simulated_leaders, "_follows", looks)
+        looks = Mock(wraps=SimulatedPartition.check_isr)
+        monkeypatch.setattr(SimulatedPartition, "check_isr", lambda replica: looks(replica))
         for number in range(topics):
             before = looks.call_count
             assert error_names(ask(m.broker(1).address, *new_topic(f"new-{number}", 1, 2))) == []

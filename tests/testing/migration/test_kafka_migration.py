@@ -159,7 +159,7 @@ def test_leaving_kafka_migration_with_an_unused_rule_raises_unmet_rule_error():
         ({"controller_settings": {"node_id": 5}}, "node.id"),
         ({"controller_settings": {"release": "3.7"}}, "controller_release"),
         ({"controller_release": "4.0"}, "4.0"),
-        ({"log_dirs": 2}, "without Java"),
+        ({"log_dirs": 2, "release": "3.6"}, "log_dirs"),
         ({"security": "ssl"}, "without Java"),
         ({"security": "sasl_sl"}, "sasl_ssl"),
         ({"like_kafka": "no"}, "like_kafka"),

@@ -34,7 +34,7 @@ def like_kafka(request):
 
 @pytest.fixture
 def m(like_kafka):
-    options = {"topics": {"orders": 1, "witness": 1}, "delegation_token_secret_key": "secret", **twins.AUTHORIZER}
+    options = {"topics": {"orders": 1, "witness": 1}, "delegation_token_secret_key": "secret"}
     with kafka_migration(simulated=True, like_kafka=like_kafka, **options) as m:
         m.advance("dual-write")
         yield m

@@ -15,8 +15,8 @@ def test_a_broker_rejoins_an_isr_while_another_broker_has_not_reached_the_contro
         follower.restart()
         assert isr() == [2]
         replication = FromImage(lambda: c)
-        replication.begin(3, follower, None, None)
+        replication.begin(3)
         c.on("ApiVersions", client_id="4", hold=True, times=None, optional=True)
         with running([starting := SimulatedBroker(4, c.cluster_id, leader.controller)]):
-            replication.catch_up(3, {2: leader, 3: follower, 4: starting}, wait=False)
+            replication.catch_up(3, {2: leader, 3: follower, 4: starting})
         assert isr() == [2, 3]

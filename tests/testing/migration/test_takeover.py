@@ -15,7 +15,7 @@ ACLS = f"{paths.ACLS_LITERAL}/Topic"
 
 
 def migration(like_kafka=False, **options):
-    return kafka_migration(simulated=True, like_kafka=like_kafka, topics={"orders": 1}, **ledger.AUTHORIZER, **options)
+    return kafka_migration(simulated=True, like_kafka=like_kafka, topics={"orders": 1}, **options)
 
 
 def znodes_after(m, changes):

@@ -10,11 +10,11 @@ from pykraft import testing
 from pykraft.common.polling import poll
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
 from tests.testing.migration.tool_stories import WAIT_MS, Tool, admin_request, znode_writes
-from tests.testing.migration.twins import AUTHORIZER, QUICK, TIMEOUT_S
+from tests.testing.migration.twins import QUICK, TIMEOUT_S
 
 SETTLE_S = 30
 ACCEPT = ["no-spare-replica"]
-OPTIONS = {**QUICK, **AUTHORIZER, "auto_leader_rebalance_enable": False, "zookeeper_session_timeout_ms": 6_000}
+OPTIONS = {**QUICK, "auto_leader_rebalance_enable": False, "zookeeper_session_timeout_ms": 6_000}
 
 
 def replace_zookeepers_controller(m):

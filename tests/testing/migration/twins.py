@@ -15,7 +15,6 @@ from pykraft.zookeeper import paths
 
 TIMEOUT_S = 120
 QUICK = {"broker_heartbeat_interval_ms": 200, "replica_fetch_backoff_ms": 50, "replica_fetch_wait_max_ms": 100}
-AUTHORIZER = {"authorizer_class_name": "kafka.security.authorizer.AclAuthorizer", "super_users": "User:ANONYMOUS"}
 
 
 def ask(address, request, version):

@@ -16,7 +16,7 @@ from pykraft.toolkit.migration.orchestrator.runner import Outcome
 from tests.support import operating
 from tests.support.profile import chosen
 from tests.support.relays import slow_zookeeper
-from tests.testing.migration.ledger import AUTHORIZER, Ledger
+from tests.testing.migration.ledger import Ledger
 
 from .dual_write_cluster import DEADLINE_S, FIRST_USER, before_the_copy, pykraft, until
 
@@ -27,7 +27,7 @@ def start(tmp_path):
     with ExitStack() as stack:
 
         def start(delay_s_of=lambda frame: 0, **options):
-            m = stack.enter_context(kafka_migration(tmp_path / "lab", **AUTHORIZER, **options))
+            m = stack.enter_context(kafka_migration(tmp_path / "lab", **options))
             port = int(m.zookeeper.address.rpartition(":")[2])
             return m, stack.enter_context(slow_zookeeper(port, delay_s_of))
 

@@ -12,14 +12,15 @@ from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.jvm import jvm_command
 from tests.support.waiting import until
-from tests.testing.migration.twins import AUTHORIZER, TIMEOUT_S
+from tests.testing.migration.twins import TIMEOUT_S
 
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
+GROUPS = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 SHELL = "org.apache.zookeeper.ZooKeeperMainWithTlsSupportForKafka"
 GUIDE = Path(__file__).parents[3] / "docs/migration-testing.md"
 
 
-@pytest.mark.kafka_migration(simulated=True, like_kafka=False, **AUTHORIZER)
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False)
 def test_kafkas_tools_work_in_every_mode(kafka_migration, tmp_path, kafka_class_path):
     m = kafka_migration
 
@@ -51,6 +52,25 @@ def test_kafkas_tools_work_in_every_mode(kafka_migration, tmp_path, kafka_class_
             shows(REASSIGN, f"--verify --reassignment-json-file {plan}", f"{stage}-0 is completed")
             tool(tools.TOPICS, f"--delete --topic {stage}")
             until(lambda: not tool(tools.TOPICS, "--list").strip(), "the topic is gone", deadline_s=TIMEOUT_S)
+
+
+@pytest.mark.kafka_migration(simulated=True, like_kafka=False, topics={"orders": 1})
+def test_javas_producer_and_consumer_and_the_groups_tool_work_in_every_mode(
+    kafka_migration, tmp_path, kafka_class_path
+):
+    m, servers = kafka_migration, kafka_migration.bootstrap_servers
+    write = (
+        f"--topic orders --num-records 2 --record-size 9 --throughput -1 --producer-props bootstrap.servers={servers}"
+    )
+    read = f"--bootstrap-server {servers} --topic orders --group g --messages 1 --timeout {1000 * TIMEOUT_S}"
+    with AdminShell(tmp_path, servers) as shell:
+        for turn, stage in enumerate(("quorum", "dual-write", "finalized"), 1):
+            m.advance(stage)
+            shell.tool("org.apache.kafka.tools.ProducerPerformance", *write.split())
+            shell.tool("org.apache.kafka.tools.ConsumerPerformance", *read.split())
+            m.produce("orders", "unread")
+            described = shell.tool(GROUPS, "--bootstrap-server", servers, "--describe", "--group", "g")
+            assert re.search(rf"g +orders +0 +{3 * turn - 1} +{3 * turn} +1 ", described), described
 
 
 @pytest.mark.kafka_migration(simulated=True)

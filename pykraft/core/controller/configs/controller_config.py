@@ -219,6 +219,8 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     properties: KafkaConfig = _NO_PROPERTIES
     like_kafka: bool = False
     """Whether a migration sends and writes what Kafka's controller does, with its known problems."""
+    is_in_test_migration: bool = False
+    """Whether `kafka_migration` runs the controller. What its ordinary steps cause is then no reason for a warning."""
     guards_protection: bool = False
     """Whether a migration waits while it would leave ACLs unenforced or protected znodes open. Fixtures do not."""
 

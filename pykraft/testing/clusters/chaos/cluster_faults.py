@@ -19,6 +19,7 @@ from pykraft.testing.clusters.chaos.effects import FaultEffects
 from pykraft.testing.clusters.chaos.injector import FaultInjector, InjectedFault
 from pykraft.testing.clusters.chaos.options import ChaosOptions
 from pykraft.testing.clusters.cluster_brokers import ClusterBrokers
+from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.controllers.quorum_handle import Quorum
 from pykraft.testing.errors import ControllerError
 lazy from pykraft.testing.clusters.chaos.cluster_view import clients_view
@@ -32,12 +33,17 @@ class ClusterFaults:
     """Owns a cluster's fault injector between `open` and `close`, and keeps the latest chaos run for the web UI."""
 
     def __init__(
-        self, quorum: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None], *, has_bootstrap: bool
+        self,
+        quorum: Controller | Quorum,
+        brokers: ClusterBrokers,
+        effects: Callable[[], FaultEffects],
+        *,
+        has_bootstrap: bool,
     ) -> None:
         self.started_s = real_time.time()
         """The time from which the web UI shows client activity, as long as no chaos run has started."""
         self._quorum, self._brokers, self._has_bootstrap = quorum, brokers, has_bootstrap
-        self._wait_for_metadata = wait_for_metadata
+        self._new_effects = effects
         self._injector: FaultInjector | None = None
         self._latest_run: ChaosDriver | None = None
         self._is_open = False
@@ -60,7 +66,7 @@ class ClusterFaults:
             if not self._is_open:
                 raise ControllerError("the cluster has stopped; start() starts it again")
             if self._injector is None:
-                self._injector = FaultInjector(FaultEffects(self._quorum, self._brokers, self._wait_for_metadata))
+                self._injector = FaultInjector(self._new_effects())
             return self._injector
 
     @property

@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial, singledispatchmethod
 from typing import Final, NamedTuple
 
-from pykraft.broker.broker import SimulatedBroker, clients_of
+from pykraft.broker.broker import SimulatedBroker, clients_of, server_of
 from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.network.conditions import Conditions
 from pykraft.broker.state import SimulatedBrokerError, known_release
@@ -15,6 +15,7 @@ from pykraft.chaos.harms import Impairment, NoEffect
 from pykraft.common.polling import poll
 from pykraft.core.controller.errors import ApiError
 from pykraft.core.controller.releases import Release
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import PartitionRegistration
 from pykraft.faults.errors import FaultError
 from pykraft.faults.kinds import ON
@@ -32,6 +33,7 @@ from pykraft.testing.clusters.chaos.replica_effects import drop_from_isrs, elect
 from pykraft.testing.clusters.chaos.signs import SIGNS
 from pykraft.testing.clusters.chaos.targets import Found, Targets, all_partitions
 from pykraft.testing.clusters.cluster_brokers import ClusterBrokers
+from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.controllers.handle import copied_image_of, group_of
 from pykraft.testing.controllers.quorum_handle import Quorum
 from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
@@ -70,7 +72,9 @@ def _subject(fault: f.OfPartitions, found: Sequence[Found]) -> str:
 class FaultEffects:
     """Implements each kind of fault as an `Effect`. Call it from any thread except a broker's or a controller's."""
 
-    def __init__(self, handle: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None]) -> None:
+    def __init__(
+        self, handle: Controller | Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None]
+    ) -> None:
         """Prepare to inject faults. `wait_for_metadata` blocks until the brokers know all committed changes."""
         self.targets = Targets(brokers)
         self.before_deletion: Callable[[], None] = lambda: None
@@ -96,6 +100,22 @@ class FaultEffects:
         """The cluster's fault injection rules for requests."""
         return self._handle.rules
 
+    @property
+    def _has_controller(self) -> bool:
+        """Whether a controller is active, which can let brokers serve and change ISRs."""
+        return self._handle.is_active
+
+    @property
+    def _may_get_controller(self) -> bool:
+        return self._handle.is_running
+
+    def _image(self) -> MetadataImage:
+        """Return a copy of the controller's metadata."""
+        return copied_image_of(self._handle)
+
+    def _is_fenced(self, broker_id: int) -> bool:
+        return self._handle.read(lambda image: image.brokers[broker_id].fenced)
+
     def heal(self) -> None:
         """Start and reconnect all brokers, resume replication, and wait until all replicas are in sync.
 
@@ -106,11 +126,7 @@ class FaultEffects:
             broker.resume_replication()
             if not broker.running:
                 broker.start()
-        ids = self.broker_ids
-        self._wait(
-            lambda: self._handle.read(lambda image: not any(image.brokers[each].fenced for each in ids)),
-            "all brokers are unfenced",
-        )
+        self._wait(lambda: not any(map(self._is_fenced, self.broker_ids)), "all brokers are unfenced")
         self._wait(self._has_leaders, "all partitions have a leader")
         self.wait_in_sync()
         self._wait_serving(list(self._brokers))
@@ -120,7 +136,7 @@ class FaultEffects:
 
         For those without one, request an election, as Kafka's periodic leader rebalance would.
         """
-        offline = [each for each in all_partitions(copied_image_of(self._handle)) if each.state.leader < 0]
+        offline = [each for each in all_partitions(self._image()) if each.state.leader < 0]
         for each in offline:
             with suppress(RejectedError):
                 self._handle.elect_leader(each.topic, each.key.partition)
@@ -190,7 +206,7 @@ class FaultEffects:
         added = []
 
         def begin() -> None:
-            added.append(ON.make(self._handle.rules, {"optional": True, **fault.rule}))
+            added.append(ON.make(self.rules, {"optional": True, **fault.rule}))
 
         def end() -> str | None:
             added[0].remove()
@@ -288,14 +304,8 @@ class FaultEffects:
 
     def _only_in_sync_on(self, broker_id: int) -> Found | None:
         """Wait until a stopped broker is fenced, then return a partition whose ISR or ELR still has it, if any."""
-        self._wait(
-            lambda: self._handle.read(lambda image: image.brokers[broker_id].fenced), f"broker {broker_id} is fenced"
-        )
-        found = (
-            each
-            for each in all_partitions(copied_image_of(self._handle))
-            if broker_id in (*each.state.isr, *each.state.elr)
-        )
+        self._wait(lambda: self._is_fenced(broker_id), f"broker {broker_id} is fenced")
+        found = (each for each in all_partitions(self._image()) if broker_id in (*each.state.isr, *each.state.elr))
         return next(found, None)
 
     def _wait_serving(self, brokers: Sequence[SimulatedBroker]) -> None:
@@ -304,8 +314,8 @@ class FaultEffects:
         def is_settled(each: SimulatedBroker) -> bool:
             if each.failure is not None:
                 raise SimulatedBrokerError(each.failure)
-            is_kept_out = not each.running or each.is_cut_off or each.is_metadata_stale or not self._handle.is_running
-            return is_kept_out or not each.fenced
+            is_kept_out = not each.running or each.is_cut_off or each.is_metadata_stale or not self._may_get_controller
+            return is_kept_out or server_of(each).state.is_serving
 
         self._wait(lambda: all(map(is_settled, brokers)), f"{_named([each.broker_id for each in brokers])} serves")
         if self._handle.is_active:
@@ -319,7 +329,7 @@ class FaultEffects:
             return set(wanted) <= set(state.isr)
 
         self._wait(
-            lambda: all(is_in_sync(each.state) for each in all_partitions(copied_image_of(self._handle))),
+            lambda: all(is_in_sync(each.state) for each in all_partitions(self._image())),
             "all replicas are in sync" if broker_id is None else f"broker {broker_id} is in its ISRs",
         )
 
@@ -426,7 +436,7 @@ class FaultEffects:
 
     @plan.register
     def _kill_controller(self, fault: f.KillController) -> Effect:
-        leader = self._handle.leader
+        leader = self._handle.leader if isinstance(self._handle, Quorum) else self._handle
         return Effect(f"controller {leader.node_id}", (), leader.kill, leader.start)
 
     # -- leaders and coordinators ------------------------------------------------------------------------------------
@@ -508,7 +518,7 @@ class FaultEffects:
             self._handle.reassign(each.topic, each.key.partition, order)
         keys = {each.key for each, _ in moves}
         self._wait(
-            lambda: not any(each.state.is_reassigning for each in self.targets.everything() if each.key in keys),
+            lambda: not any(each.state.is_reassigning for each in all_partitions(self._image()) if each.key in keys),
             "the new leaders have their replicas",
         )
         note = elect(self._handle, [each for each, _ in moves], unclean=False)
@@ -527,7 +537,7 @@ class FaultEffects:
         def hold() -> None:
             self._brokers.call(replicas.hold, keys)
             drop = partial(self._brokers.call, drop_from_isrs, self._brokers, fault.broker, keys)
-            self._wait(lambda: drop() or not self._handle.is_active, "the replicas have left their ISRs")
+            self._wait(lambda: drop() or not self._has_controller, "the replicas have left their ISRs")
 
         release = partial(self._brokers.call, replicas.release_held, keys)
         return Effect(named(found), (fault.broker,), hold if isinstance(fault, f.HoldReplicas) else release)

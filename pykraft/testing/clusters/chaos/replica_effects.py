@@ -12,7 +12,7 @@ from pykraft.faults.errors import FaultError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.testing.clusters.chaos.targets import Found, Targets
 from pykraft.testing.clusters.cluster_brokers import ClusterBrokers
-from pykraft.testing.controllers.quorum_handle import Quorum
+from pykraft.testing.controllers.handle import Handle
 from pykraft.testing.errors import RejectedError
 
 NAMES_SHOWN_MAX: Final = 3
@@ -53,7 +53,7 @@ def drop_from_isrs(brokers: ClusterBrokers, broker_id: int, keys: Sequence[Topic
     return is_done
 
 
-def elect(handle: Quorum, found: Sequence[Found], *, unclean: bool) -> str | None:
+def elect(handle: Handle, found: Sequence[Found], *, unclean: bool) -> str | None:
     """Hold an election for each partition. Return a note if some elections failed, or if none was needed.
 
     Raises RejectedError if all failed.

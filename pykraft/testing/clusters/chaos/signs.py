@@ -23,8 +23,12 @@ def _shares_a_partition(broker: SimulatedBroker, brokers: ClusterBrokers) -> boo
 
 def _lacks_metadata(broker: SimulatedBroker, brokers: ClusterBrokers) -> bool:
     """Return whether this broker's metadata is behind another broker's, or no running broker is fetching metadata."""
-    offset = server_of(broker).state.metadata_log.image.offset
-    return offset < brokers.image().offset or all(other.is_metadata_stale or not other.running for other in brokers)
+    own, newest = server_of(broker).state.image, brokers.image()
+    if broker.is_zk_broker:
+        is_behind = (own.topics_by_id, own.brokers) != (newest.topics_by_id, newest.brokers)
+    else:
+        is_behind = own.offset < newest.offset
+    return is_behind or all(other.is_metadata_stale or not other.running for other in brokers)
 
 
 SIGNS: Final[Mapping[NoEffect, Callable[[SimulatedBroker, ClusterBrokers], bool]]] = {

@@ -42,8 +42,8 @@ class Targets:
 
     def everything(self) -> list[Found]:
         """Return all partitions, including those of internal topics."""
-        newest = max(self._brokers, key=lambda each: each.fetched_offset)
-        return newest.metadata_log.read(all_partitions)
+        newest = self._brokers.newest()
+        return all_partitions(newest.image) if newest.is_zk_broker else newest.metadata_log.read(all_partitions)
 
     def partitions(self, topic: str | None, partition: int | None) -> list[Found]:
         """Return the partitions that match `topic` and `partition`.

@@ -9,12 +9,13 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
+import trio
 from msgspec.structs import replace
 
 from pykraft.broker.metadata.zk_metadata import live_broker
 from pykraft.broker.state import BrokerState
+from pykraft.broker.wakeup import Wakeup
 from pykraft.common.java.znode_paths import is_znode_name
-from pykraft.common.polling import async_poll
 from pykraft.core.controller.acls import create_acls, delete_acls
 from pykraft.core.controller.alter_configs import alter_configs, incremental_alter_configs
 from pykraft.core.controller.configs.controller_config import ControllerConfig
@@ -88,7 +89,9 @@ class ZooKeeperChanges:
         sessions: ZooKeeperSessions,
         current: ZnodeImage,
         passwords: PasswordEncoder,
+        metadata_changed: Wakeup,
     ) -> None:
+        self._metadata_changed = metadata_changed
         self._broker, self._config, self._sessions, self._current = broker, config, sessions, current
         self._zookeeper, self._tree = sessions.zookeeper, sessions.zookeeper.tree
         self._planner = ZkPlanner(0, passwords, reconciled=True)  # A broker also writes what has not changed.
@@ -103,7 +106,7 @@ class ZooKeeperChanges:
             options = {"forwarded": True}  # The broker's handler has checked the values.
         elif key == ApiKey.ALTER_CLIENT_QUOTAS:
             options = {"unresolvable_hosts": await unresolvable_hosts(host_names(request))}
-        await async_poll(self._is_connected, float("inf"))  # Kafka's client of ZooKeeper retries for ever.
+        await self._sessions.wait_connected()
         with self._zookeeper.lock:
             self._sessions.control()
             image = self._current.with_topics()
@@ -120,9 +123,6 @@ class ZooKeeperChanges:
         if key in _TOPIC_RESULTS:
             await self._wait_announced(request, changed)
         return response
-
-    async def _is_connected(self) -> bool:
-        return self._zookeeper.is_running
 
     def _brokers_for(self, request: Any) -> dict[int, Any]:
         """Return the live brokers, and those that the operation must accept in an assignment although they are not."""
@@ -195,10 +195,9 @@ class ZooKeeperChanges:
             leaders = [each for each in topic.partitions.values() if each.leader != NO_LEADER] if topic else []
             return len(leaders) >= int(counts.get(result.name) or result.num_partitions)
 
-        async def are_announced() -> bool:
-            return all(map(is_announced, results))
-
-        await async_poll(are_announced, max(0, request.timeout_ms) / 1000)
+        with trio.move_on_after(max(0, request.timeout_ms) / 1000):
+            while not all(map(is_announced, results)):
+                await self._metadata_changed.wait()
         for each in results:
             if request.timeout_ms <= 0 or not is_announced(each):
                 _reject(each, ErrorCode.REQUEST_TIMED_OUT, "ZooKeeper has the change, but it is not complete yet.")

@@ -33,14 +33,17 @@ _MISSING: Final = ReadError(ZkCode.NO_NODE)
 class ZnodeImage:
     """Follows ZooKeeper until `close`. Each entity is converted alone, and a damaged one counts as missing.
 
-    With `is_announced`, the image has only the ACLs and broker configs, as change notifications have announced them.
+    With `on_announced`, the image has only the ACLs and broker configs, as change notifications have announced them.
+    That function is called with the path of each announced entity, in the thread that has written the notification.
     Only one thread may call `entities` and `with_topics`. Both update `damaged`, the paths of the damaged entities.
     """
 
-    def __init__(self, zookeeper: FakeZooKeeper, passwords: PasswordEncoder, *, is_announced: bool) -> None:
+    def __init__(
+        self, zookeeper: FakeZooKeeper, passwords: PasswordEncoder, on_announced: Callable[[str], None] | None = None
+    ) -> None:
         self._zookeeper, self._nodes, self._passwords = zookeeper, zookeeper.tree.nodes, passwords
-        self._prefixes = _ANNOUNCED if is_announced else _ALL
-        self._notice = self._notice_notifications if is_announced else self._notice_changes
+        self._prefixes = _ALL if on_announced is None else _ANNOUNCED
+        self._notice = self._notice_changes if on_announced is None else partial(self._notice_announced, on_announced)
         self._image = MetadataImage()
         self._image.features[FEATURE_NAME] = MetadataVersion.IBP_3_6_IV2  # It has all that ZooKeeper can store.
         self._changed: dict[str, bytes | None] = {}
@@ -60,8 +63,8 @@ class ZnodeImage:
 
     def entities(self) -> MetadataImage:
         """Return the image, in which all is up to date except the topics' partitions."""
-        with self._zookeeper.lock:
-            while self._changed:
+        while self._changed:  # Most requests of clients find no change, and need not wait for the lock.
+            with self._zookeeper.lock:
                 path, data = self._changed.popitem()
                 self._convert(path, partial(self._entity_records, path, data))
         return self._image
@@ -79,14 +82,19 @@ class ZnodeImage:
             if each.type is not EventType.CHILDREN_CHANGED:
                 self._note(each.path)
 
-    def _notice_notifications(self, events: Sequence[Event]) -> None:
+    def _notice_announced(self, on_announced: Callable[[str], None], events: Sequence[Event]) -> None:
         for kind, path, _ in events:
-            if kind is EventType.CREATED:
-                with suppress(KeyError, ValueError):  # Kafka logs a damaged notification, and goes on.
-                    if path.startswith(paths.CONFIG_CHANGE_PREFIX):
-                        self._note(f"{paths.CONFIG}/{znodes.decode_config_change(path, self._nodes[path].data)}")
-                    elif path.startswith(_ACL_CHANGES):
-                        self._note(acl_znodes.decode_acl_change(path, self._nodes[path].data).path)
+            if kind is EventType.CREATED and (entity := self._announced_by(path)) is not None:
+                self._note(entity)
+                on_announced(entity)
+
+    def _announced_by(self, path: str) -> str | None:
+        with suppress(KeyError, ValueError):  # Kafka logs a damaged notification, and goes on.
+            if path.startswith(paths.CONFIG_CHANGE_PREFIX):
+                return f"{paths.CONFIG}/{znodes.decode_config_change(path, self._nodes[path].data)}"
+            if path.startswith(_ACL_CHANGES):
+                return acl_znodes.decode_acl_change(path, self._nodes[path].data).path
+        return None
 
     def _note(self, path: str) -> None:
         if not path.startswith(self._prefixes):

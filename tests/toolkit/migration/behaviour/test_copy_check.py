@@ -33,7 +33,7 @@ def m(monkeypatch):
 
     monkeypatch.setattr(observer._Observer, "_end_offsets", no_logs)
     monkeypatch.setattr(observer._Observer, "_check_topic_ids", no_logs)
-    with kafka_migration(simulated=True, like_kafka=False, **ledger.AUTHORIZER) as m:
+    with kafka_migration(simulated=True, like_kafka=False) as m:
         stages_of(m)._is_compared = True
         yield m
 

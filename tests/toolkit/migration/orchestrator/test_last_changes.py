@@ -47,7 +47,7 @@ def dual_write(monkeypatch):
     with ExitStack() as stack:
 
         def start(**options):
-            options = {"like_kafka": True, "topics": {"orders": 2, "old": 1}, **ledger.AUTHORIZER, **options}
+            options = {"like_kafka": True, "topics": {"orders": 2, "old": 1}, **options}
             m = stack.enter_context(kafka_migration(simulated=True, **options))
             m.advance("dual-write")
             return m
