@@ -133,7 +133,7 @@ def error_names(value):
     if isinstance(value, list):
         return [name for each in value for name in error_names(each)]
     fields = getattr(value, "__struct_fields__", ())
-    own = [error_name(value.error_code)] if "error_code" in fields and value.error_code else []
+    own = [error_name(code) for name in fields if name.endswith("error_code") and (code := getattr(value, name))]
     return own + error_names([getattr(value, name) for name in fields]) if fields else []
 
 
