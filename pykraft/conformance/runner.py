@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from string import digits
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 import trio
@@ -179,6 +179,13 @@ def _meant_case(pattern: str, ids: Sequence[str]) -> str | None:
     return meant if meant in ids else None
 
 
+class Examination(NamedTuple):
+    """The result of a check before the first case. `lost_since` names the check if the target has not survived it."""
+
+    notes: Sequence[str] = ()
+    lost_since: str | None = None
+
+
 class Watcher:
     """Receives the progress of a run. This base class ignores it."""
 
@@ -205,17 +212,17 @@ async def run[T: Target](
     known: KnownFailures | None = None,
     watcher: Watcher | None = None,
     attempts: int = ATTEMPTS,
+    lost_since: str | None = None,
 ) -> list[Result]:
     """Run the selected cases, and return their results.
 
     A failed case gets up to `attempts` tries in all if an unplanned election, a stall of this process or an expired
-    broker session may have caused the failure.
+    broker session may have caused the failure. `lost_since` is that of the target's Examination.
     """
     known, watcher = known or KnownFailures(), watcher or Watcher()
     async with trio.open_nursery() as nursery:
-        results = await _run_groups(
-            _with_early_starts(list(groups), target, selection, nursery), target, selection, known, watcher, attempts
-        )
+        started = _with_early_starts(list(groups), target, selection, nursery)
+        results = await _run_groups(started, target, selection, known, watcher, attempts, lost_since)
         nursery.cancel_scope.cancel()
     return results
 
@@ -256,7 +263,13 @@ def _will_run[T: Target](case: Case[T], target: T, selection: Selection) -> bool
 
 
 async def _run_groups[T: Target](
-    groups: Iterable[Group[T]], target: T, selection: Selection, known: KnownFailures, watcher: Watcher, attempts: int
+    groups: Iterable[Group[T]],
+    target: T,
+    selection: Selection,
+    known: KnownFailures,
+    watcher: Watcher,
+    attempts: int,
+    lost_since: str | None,
 ) -> list[Result]:
     results: list[Result] = []
     unreachable: str | None = None
@@ -276,9 +289,10 @@ async def _run_groups[T: Target](
                 found = result(case, Verdict.SKIP, reason=BLOCKED, step=START, cause=found.cause)
             results.append(found)
             if found.reason == NO_CONNECTION:
-                found.cause = unreachable = f"{UNREACHABLE} since {_last_cases(results)}"
+                found.cause = unreachable = f"{UNREACHABLE} since {lost_since or _last_cases(results)}"
             else:  # No list excuses the loss of the target, which keeps all later cases from running.
                 known.apply(found, strict=selection.strict)
+                lost_since = None if found.wire else lost_since  # A target that has come back can be lost again.
             if (found.step, found.verdict) == (INSTRUMENTS, Verdict.FAIL) and found.cause is not None:
                 target.avoid(found.cause)
             if (ended := target.take_exit()) is not None:

@@ -95,12 +95,12 @@ async def run_suite[T: runner.Target](
     selection: Selection,
     output: Output,
     target_arguments: Sequence[str],
-    examine: Callable[[T, Sequence[Case[T]]], Awaitable[Sequence[str]]] | None = None,
+    examine: Callable[[T, Sequence[Case[T]]], Awaitable[runner.Examination]] | None = None,
 ) -> int:
     """Run the selected cases, print the results, and return the exit code.
 
     `target_arguments` are the command-line arguments that identify the target. `examine` checks the target before
-    the cases that will run, and returns notes for the report.
+    the cases that will run.
 
     Raises SelectionError if the selection is invalid, or if all cases of the run or of one --case were skipped. Raises
     SkippedError if the target is unsuitable, and OSError if a file cannot be written. Also raises UserFileError and
@@ -118,7 +118,7 @@ async def run_suite[T: runner.Target](
     facts = await target.facts()
     known = known or KnownFailures.of_kafka(facts)
     await require_target(groups, target, selection)
-    notes = await examine(target, runnable) if examine else ()
+    examination = await examine(target, runnable) if examine else runner.Examination()
 
     def command(selection: Selection, *more: str) -> str:
         return shlex.join(["pykraft", "conformance", facts.kind, *selection.arguments(), *more, *target_arguments])
@@ -129,10 +129,10 @@ async def run_suite[T: runner.Target](
         return command(replace(selection, run=[case_id]), "-v") + (f"  # needs {needs}" if needs else "")
 
     progress = Progress(output.status, len(selected))
-    progress.notes += notes
+    progress.notes += examination.notes
     results, titles = progress.results, {group.id: group.title for group in groups}
     try:
-        await run(groups, target, selection, known, progress)
+        await run(groups, target, selection, known, progress, lost_since=examination.lost_since)
     except BaseException:
         progress.notes.append(note := progress.interruption)
         results.append(interruption(note))

@@ -15,7 +15,8 @@ from pykraft.conformance.broker.process import CommandProcess
 from pykraft.conformance.case import FailedError
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.runner import UNREACHABLE
-from pykraft.protocol.api import ApiKey
+from pykraft.conformance.wire import WireConnection
+from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 
@@ -240,6 +241,27 @@ def test_a_controller_crash_in_the_last_case_fails_the_run_even_if_that_case_is_
         assert conformance("controller", *words, "--known-failures", str(known), "--rewrite-known") == 1
     assert json.loads(capsys.readouterr().out)["causes"][0]["title"].startswith(UNREACHABLE)
     assert "C-REG-01  # a wrong epoch" in known.read_text()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("api", [ApiKey.FETCH, ApiKey.CREATE_TOPICS], ids=api_name)
+def test_a_crash_before_the_first_case_is_blamed_on_its_request_and_not_on_that_case(api, monkeypatch, capsys):
+    send = WireConnection.send
+
+    async def end_and_send(self, request, *arguments, **options):
+        if api == request.API_KEY:
+            await trio.to_thread.run_sync(target.stop)
+        return await send(self, request, *arguments, **options)
+
+    monkeypatch.setattr(WireConnection, "send", end_and_send)
+    with pykraft.testing.controller() as target:
+        words = "--bootstrap-controller", target.address, "--case", "C-AV-01", "--case", "C-TOP-01", "--timeout", "2"
+        assert conformance("controller", *words, "--json") == 1
+    report = json.loads(capsys.readouterr().out)
+    (cause,) = report["causes"]
+    assert cause["title"].startswith(UNREACHABLE)
+    assert (api_name(api) in cause["title"], "C-AV-01" in cause["title"]) == (True, False)
+    assert not any("UnregisterBroker" in note for note in report["notes"])
 
 
 def test_conformance_list_shows_every_flag_that_a_case_requires(capsys):

@@ -33,6 +33,7 @@ from pykraft.conformance.controller.quorum_requests import describe, fetch
 from pykraft.conformance.controller.situations import unregister
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.controller.topics import delete_topics
+from pykraft.conformance.runner import Examination
 from pykraft.conformance.waits import waiting_for
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.metadata_version import FEATURE_NAME
@@ -51,15 +52,15 @@ _FETCHED: Final = "FetchResponse.responses[].partitions[]"
 _DESCRIBED: Final = "DescribeQuorumResponse.topics[].partitions[]"
 
 
-async def examine(controller: Controller, cases: Sequence[Case[Any]]) -> list[str]:
-    """Check the controller before these cases run, and return a note for each broken instrument.
+async def examine(controller: Controller, cases: Sequence[Case[Any]]) -> Examination:
+    """Check the controller before these cases run. The result has a note for each broken instrument.
 
     Raises SkippedError if the cluster has brokers of others.
     """
     await require_no_other_brokers(controller)
     needed = {need.key for case in cases if case.needs is not Option.ZOOKEEPER for need in case.apis}
     if controller.log.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
-        return []  # The controller rightly rejects the requests.
+        return Examination()  # The controller rightly rejects the requests.
     with waiting_for("the check of Fetch and of the requests that prepare the cases"):
         faults = await _Check(controller, needed).run()
         if faults:  # An election or a stalled machine can fail one attempt.
@@ -68,8 +69,15 @@ async def examine(controller: Controller, cases: Sequence[Case[Any]]) -> list[st
                     await controller.follow_election()
                 culprits = {each.culprit for each in faults}
                 faults = [each for each in await _Check(controller, needed).run() if each.culprit in culprits]
+        try:
+            async with controller.case():
+                with suppress(FailedError):
+                    await controller.connect()
+        except OSError:
+            last = " and ".join(controller.last_apis)
+            return Examination(lost_since="the check before the first case" + f", which ended with {last}" * bool(last))
     controller.instruments.faults = faults
-    return [f"The check before the first case has found that {each.cause}" for each in faults]
+    return Examination([f"The check before the first case has found that {each.cause}" for each in faults])
 
 
 class _Check:
@@ -84,7 +92,7 @@ class _Check:
     async def run(self) -> list[Fault]:
         """Return the faults. A step that the controller lacks or gets wrong leaves out those that depend on it."""
         controller = self._controller
-        with suppress(OSError):  # The first case reports a controller that has gone.
+        with suppress(OSError):  # `examine` notices a controller that has gone.
             async with controller.case():
                 if self._uses(ApiKey.FETCH) or self._uses(ApiKey.DESCRIBE_QUORUM):
                     await self._quorum()

@@ -22,6 +22,9 @@ class Silence:
         """The APIs that got a response."""
         self.causes: set[str | None] = set()
         """The failure causes of the cases so far, such as `Fetch gets no response`."""
+        self.last_answered: int | None = None
+        self.first_lost: int | None = None
+        """The API of the first request after the last response that has got none."""
         self._unanswered = Counter[int]()
 
     async def send(self, connection: WireConnection, request: Message, version: int) -> Any:
@@ -32,11 +35,13 @@ class Silence:
             response = await connection.send(request, version)
         except FailedError:
             self._unanswered[key] += connection.has_timed_out
+            self.first_lost = key if self.first_lost is None else self.first_lost
             raise
         except trio.Cancelled:
             self._unanswered[key] += 1
             raise
         self.answered.add(key)
+        self.last_answered, self.first_lost = key, None
         return response
 
     def is_silent(self, key: int) -> bool:

@@ -302,6 +302,12 @@ class Controller:
         An exit shows when the next case fails to connect.
         """
 
+    @property
+    def last_apis(self) -> list[str]:
+        """The names of the last API that got a response and of the next one, since either can cause a crash."""
+        keys = self._silence.last_answered, self._silence.first_lost
+        return [api_name(key) for key in dict.fromkeys(keys) if key is not None]
+
     def require_apis(self, case: Case[Any]) -> None:
         """Raises SkippedError when the controller does not list an API of the case, or if that API is unusable."""
         missing = []
