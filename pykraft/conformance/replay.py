@@ -8,12 +8,14 @@ from typing import Any, Final
 import trio
 
 from pykraft.conformance.case import FailedError
+from pykraft.conformance.controller.other_brokers import require_no_other_brokers
 from pykraft.conformance.controller.target import BROKER_IDS, RETRY_S, Controller, Settings
 from pykraft.conformance.report import Exchange, Report, ReportError
 from pykraft.conformance.wire import Traffic, WireConnection, connected, framed
 from pykraft.journal.compare import comparable, differences
 from pykraft.journal.replay import Substitutes
 from pykraft.journal.request import Request, decode_response_to
+from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
@@ -35,10 +37,13 @@ async def replay_case(
     show: Callable[[str, list[str]], None],
     address: str | None = None,
     security: ClientSecurity | None = None,
+    *,
+    allows_brokers: bool = False,
 ) -> bool:
     """Replay a case against the report's controller, or the one at `address`. Raises ReportError, OSError.
 
-    Return whether the report has the whole case.
+    Return whether the report has the whole case. Unless `allows_brokers` is set, raises SkippedError if the case
+    registers a broker and the cluster has brokers of others.
     """
     if report.target.kind != "controller":
         raise ReportError("only controller cases can be replayed: run another case again with --case")
@@ -47,7 +52,10 @@ async def replay_case(
         raise ReportError(f"the report has no recorded requests of case {case_id}")
     if result.wire_is_cut:
         log.warning("The report has only the beginning of %s. To run all of it, use --case %s.", result.id, result.id)
-    target = await Controller.find(Settings([address or report.target.address], security=security))
+    settings = Settings([address or report.target.address], security=security, allows_brokers=allows_brokers)
+    target = await Controller.find(settings)
+    if any(each.api == api_name(ApiKey.BROKER_REGISTRATION) for each in result.wire):
+        await require_no_other_brokers(target)
     substitutes = Substitutes((await target.facts()).cluster_id, report.target.cluster_id)
     replay = CaseReplay(target.address, target.settings, substitutes, show)
     async with target.case():

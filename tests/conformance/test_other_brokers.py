@@ -62,3 +62,17 @@ def test_running_brokers_are_noticed_although_the_suite_cannot_read_the_log(caps
 def test_only_an_unfenced_broker_of_others_needs_the_flag(kraft_controller, broker, exit_code):
     leave_broker(kraft_controller, **broker)
     assert run(kraft_controller) == exit_code
+
+
+def test_a_replay_registers_brokers_in_a_cluster_with_running_brokers_only_if_the_user_allows_it(tmp_path, capsys):
+    path = str(tmp_path / "report.json")
+    with pykraft.testing.cluster() as c:
+        assert run(c, "--case", "C-AV-01", "--allow-brokers", "--report", path) == 0
+        before = len(registered_by_the_suite(c))
+        replay = ["conformance", "replay", path, "--case"]
+        assert main.main([*replay, "C-REG-01"]) == 2
+        assert "--allow-brokers" in capsys.readouterr().err
+        assert main.main([*replay, "C-AV-01"]) != 2
+        assert len(registered_by_the_suite(c)) == before
+        assert main.main([*replay, "C-REG-01", "--allow-brokers"]) != 2
+        assert len(registered_by_the_suite(c)) > before

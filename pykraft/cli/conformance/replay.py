@@ -34,6 +34,12 @@ def add_replay(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("report", type=Path, metavar="REPORT", help="a file from --report or --json; may be .gz")
     parser.add_argument("--case", required=True, metavar="CASE", help="the id of the case, such as C-REG-07")
     parser.add_argument("--to", metavar="HOST:PORT", help="the controller to send to (default: the one in the report)")
+    parser.add_argument(
+        "--allow-brokers",
+        action="store_true",
+        help="register the case's brokers although the cluster has running brokers; a partition that another client"
+        " creates during the replay may then never get a leader",
+    )
     command_config_option(parser)
     json_option(parser, "print one JSON object for each response")
     parser.set_defaults(func=in_trio(_replay))
@@ -50,7 +56,8 @@ async def _replay(options: argparse.Namespace) -> int:
             outcome = "different response" if differences else "as before"
             print("\n  ".join([f"{request}: {outcome}", *some_lines(differences, DIFFERENCES_MAX)]), flush=True)
 
-    is_whole = await replay_case(load(options.report), options.case, show, options.to, client_security(options))
+    report, security = load(options.report), client_security(options)
+    is_whole = await replay_case(report, options.case, show, options.to, security, allows_brokers=options.allow_brokers)
     if all_differences:
         return CHECK_FAILED
     return DONE if is_whole else CANNOT_RUN
