@@ -370,7 +370,7 @@ def test_an_application_crash_appears_in_the_json_junit_and_html_reports(tmp_pat
 
 
 def test_a_chaos_run_has_no_verdict_if_the_service_exits_early_with_code_0(tmp_path):
-    result = chaos(tmp_path, "until(lambda: fetch(a))", "--input", "t")
+    result = chaos(tmp_path, "from tests.support.waiting import until; until(lambda: fetch(a))", "--input", "t")
     assert (result.returncode, "No verdict: the run ended before" in result.stdout) == (2, True), result.stdout
 
 
