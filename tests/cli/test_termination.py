@@ -47,7 +47,7 @@ sys.exit(main())
 
 @pytest.mark.integration
 def test_a_controller_that_is_pid_1_ends_on_a_sigterm_during_its_imports(tmp_path):
-    trigger = "event == 'import' and details[0] == 'pykraft.server.node'"
+    trigger = "event == 'import' and details[0] == 'trio'"
     done = run_as_pid_1(trigger, "controller", "--listen", "127.0.0.1:0", "--data", tmp_path)
     assert (done.returncode, done.stdout) == (128 + signal.SIGTERM, b""), done.stderr
 
