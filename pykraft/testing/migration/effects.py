@@ -1,9 +1,10 @@
 """Carries out the faults of `pykraft.chaos.faults` in a simulated migration, and refuses those that cannot work."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
-from pykraft.broker.broker import clients_of
+from pykraft.broker.broker import SimulatedBroker, clients_of
 from pykraft.chaos import faults as f
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.faults.errors import FaultError
@@ -11,6 +12,7 @@ from pykraft.faults.rule import Rules
 from pykraft.testing.clusters.chaos.effects import Effect, FaultEffects
 from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.controllers.quorum_handle import Quorum
+from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
 
 _AT_THE_KRAFT_CONTROLLER: Final = (
@@ -85,6 +87,12 @@ class MigrationEffects(FaultEffects):
 
     def _check_software(self, release: str, api_versions: dict[str, int] | None) -> None:
         """Accept a broker's release, which no fault of a migration changes."""
+
+    def _launch(self, broker: SimulatedBroker) -> None:
+        """Start a broker without a wait for its old session, during which it would serve clients empty metadata."""
+        with suppress(ControllerError):  # Another fault has just stopped the controller.
+            self._group.wait_session_end(broker.broker_id)
+        broker.start()
 
     @property
     def _has_controller(self) -> bool:

@@ -214,6 +214,16 @@ def test_faults_by_name_stop_and_start_a_broker_in_its_mode(m, stage):
     assert (values(m), [each.mode for each in m.brokers], len(m.faults)) == (["tea"], [mode] * 2, 2)
 
 
+@pytest.mark.parametrize("fault", ["kill", "fail_log_dir"])
+def test_a_broker_that_a_fault_has_killed_does_not_wait_for_its_session(m, fault):
+    """Meanwhile it would serve empty Metadata, after which a consumer of librdkafka can stand still for minutes."""
+    m.advance("dual-write")
+    refused = {"broker": 1, "error": "DUPLICATE_BROKER_REGISTRATION"}
+    before = m.controller.requests("BrokerRegistration", **refused)
+    m.inject(fault, broker=1).end()
+    assert m.controller.requests("BrokerRegistration", **refused) == before
+
+
 def test_a_fault_that_cannot_work_is_refused_by_name(m):
     for name, options in [
         ("move_leader", {}),

@@ -116,6 +116,9 @@ class FaultEffects:
     def _is_fenced(self, broker_id: int) -> bool:
         return self._handle.read(lambda image: image.brokers[broker_id].fenced)
 
+    def _launch(self, broker: SimulatedBroker) -> None:
+        broker.start()
+
     def heal(self) -> None:
         """Start and reconnect all brokers, resume replication, and wait until all replicas are in sync.
 
@@ -125,7 +128,7 @@ class FaultEffects:
             broker.reconnect()
             broker.resume_replication()
             if not broker.running:
-                broker.start()
+                self._launch(broker)
         self._wait(lambda: not any(map(self._is_fenced, self.broker_ids)), "all brokers are unfenced")
         self._wait(self._has_leaders, "all partitions have a leader")
         self.wait_in_sync()
@@ -257,7 +260,7 @@ class FaultEffects:
                 return NoEffect.NO_COMMIT
             self._wait(lambda: trap.has_stopped, f"broker {broker.broker_id} has stopped")
             if not broker.running and broker.broker_id in self._brokers.by_id:
-                broker.start()
+                self._launch(broker)
             self._wait_serving([broker])
             return f"broker {broker.broker_id} was killed in a commit of {trap.transactional_id!r}"
 
@@ -299,7 +302,7 @@ class FaultEffects:
             self._brokers.call(clients.install, fault.release or broker.release, highest)
         if fault.port is not None:
             broker.port = fault.port
-        broker.start()
+        self._launch(broker)
         return note
 
     def _only_in_sync_on(self, broker_id: int) -> Found | None:
@@ -367,7 +370,7 @@ class FaultEffects:
         def repair() -> str | None:
             notes = [self._stop(each, is_clean=True) for each, _ in failing if each.running]
             for each, _ in failing:
-                each.start()
+                self._launch(each)
             self._wait_serving([each for each, _ in failing])
             return _joined(notes)
 
