@@ -35,6 +35,7 @@ ASSIGN_TOPIC_IDS: Final = (
     f"{RESTORE_TOPIC_ID}. Only if no replica has that file, set inter.broker.protocol.version to 2.8 or later on all"
     " brokers, then delete /controller; the newly elected controller gives every topic an id"
 )
+START_CONTROLLER: Final = "start it, or check its log"
 RESTART_BROKERS: Final = (
     "restart each, one at a time and while no partition is under-replicated, with"
     " zookeeper.metadata.migration.enable=true, controller.listener.names and"
@@ -100,7 +101,7 @@ def quorum_not_ready(image: MetadataImage, voter_ids: Iterable[int]) -> str | No
     for voter in sorted(voter_ids):
         registration = image.controllers.get(voter)
         if registration is None:
-            return f"controller {voter} has not registered with the quorum: start it, or check its log"
+            return f"controller {voter} has not registered with the quorum: {START_CONTROLLER}"
         if not registration.zk_migration_ready:
             return (
                 f"controller {voter} is not ready to migrate: set zookeeper.metadata.migration.enable=true and"

@@ -30,7 +30,7 @@ from pykraft.core.migration.driver import MigrationDriver
 from pykraft.core.migration.dual_write.kafkas_way import REJECTIONS
 from pykraft.core.migration.late_writes import LateWrites
 from pykraft.core.migration.operations import UnrepairableError, ZkOperation, count_by_type
-from pykraft.core.migration.preconditions import RESTART_BROKERS, kafkas_line_for_missing_brokers
+from pykraft.core.migration.preconditions import RESTART_BROKERS, START_CONTROLLER, kafkas_line_for_missing_brokers
 from pykraft.core.migration.propagator import gets_requests
 from pykraft.core.migration.rejected_entities import RejectedEntities, entity_of
 from pykraft.core.migration.states import MigrationDriverState
@@ -368,7 +368,8 @@ class MigrationRunner:
             kafka_line := kafkas_line_for_missing_brokers(image, cause.brokers)
         ):
             line = f"{kafka_line} {line}"
-        is_expected = self._config.is_in_test_migration and RESTART_BROKERS in effect.reason
+        awaits_nodes = RESTART_BROKERS in effect.reason or START_CONTROLLER in effect.reason
+        is_expected = self._config.is_in_test_migration and awaits_nodes
         (log.info if is_expected else log.warning)("%s", line, exc_info=effect.defect)
         self._emit("migration_waiting", reason=effect.reason)
 

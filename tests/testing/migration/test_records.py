@@ -65,6 +65,14 @@ def test_records_survive_every_stage_and_a_rollback_without_a_warning(m, caplog)
     assert caplog.text == ""
 
 
+def test_the_wait_for_the_last_of_three_controllers_is_no_warning(caplog):
+    caplog.set_level(logging.INFO, logger="pykraft.server.migration.runner")
+    with start(controllers=3) as m:
+        m.advance("quorum")
+    waits = [each for each in caplog.records if each.getMessage().startswith("The migration waits")]
+    assert {each.levelname for each in waits} <= {"INFO"}
+
+
 def test_kafka_python_and_aiokafka_write_read_and_commit_in_every_mode(m):
     servers = {"bootstrap_servers": m.bootstrap_servers}
     reading = {**servers, "auto_offset_reset": "earliest", "enable_auto_commit": False, "fetch_max_wait_ms": 50}
