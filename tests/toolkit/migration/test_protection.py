@@ -102,7 +102,7 @@ def keep_rules_elsewhere(m):
 @pytest.mark.parametrize(
     ("settings", "is_running", "problem"),
     [
-        ({}, True, None),
+        ({"authorizer_class_name": None}, True, None),
         ({"authorizer_class_name": ENFORCING[AUTHORIZER]}, True, "although the brokers have an authorizer"),
         ({}, False, "no broker has told it"),
     ],
@@ -140,7 +140,7 @@ def test_the_status_is_blocked_if_only_the_brokers_have_an_authorizer(migrated, 
 
 @pytest.mark.integration
 def test_the_status_warns_if_it_cannot_ask_the_brokers_for_their_authorizer(migrated, status):
-    m = migrated("dual-write")
+    m = migrated("dual-write", authorizer_class_name=None)
     assert status(m)["findings"] == []
     for broker in m.brokers:
         path = f"/brokers/ids/{broker.broker_id}"
@@ -167,7 +167,7 @@ def test_after_the_copy_a_controller_does_not_wait(tmp_path, request):
 @pytest.mark.integration
 @pytest.mark.parametrize("key", CAUSES)
 def test_the_status_is_blocked_after_the_copy_and_a_rollback_is_not(migrated, status, key):
-    m = migrated("quorum")
+    m = migrated("quorum", authorizer_class_name=None)
     CAUSES[key](m.zookeeper)
     m.advance("dual-write")
     found = status(m)
