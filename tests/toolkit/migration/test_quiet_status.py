@@ -416,7 +416,9 @@ def test_a_voter_without_migration_settings_does_not_stop_a_rollback(migrated):
 
 
 def test_status_does_not_mistake_a_deposed_leaders_log_for_a_restored_backup(migrated, status, monkeypatch, capsys):
-    m = migrated("dual-write", controllers=3, controller_settings={"controller.quorum.fetch.timeout.ms": 600_000})
+    # A leader that never resigns also never responds to DescribeConfigs, which the status sends about an authorizer.
+    settings = {"controller.quorum.fetch.timeout.ms": 600_000}
+    m = migrated("dual-write", controllers=3, controller_settings=settings, authorizer_class_name=None)
     quorum, old = m.controller, m.controller.leader
     successor, third = (each for each in quorum.controllers.values() if each is not old)
     quorum.partition([old.node_id], [successor.node_id, third.node_id])
