@@ -12,7 +12,7 @@ from annotationlib import Format
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import wraps
 from inspect import Parameter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar, cast  # noqa: TID251
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar, cast  # noqa: TID251 - type checkers see other definitions than Python
 
 import trio
 

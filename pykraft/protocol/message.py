@@ -1,6 +1,6 @@
 """The base class of generated messages: a struct that decodes and encodes each of its versions."""
 
-from typing import TYPE_CHECKING, Generic, Self, TypeVar  # noqa: TID251
+from typing import TYPE_CHECKING, Generic, Self, TypeVar  # noqa: TID251 - type checkers see other definitions than Python
 
 from pykraft.protocol.codec import cache
 from pykraft.protocol.codec.cache import Decoder, Encoder, decoders, encoders

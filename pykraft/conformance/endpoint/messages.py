@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, cast  # noqa: TID251
+from typing import TYPE_CHECKING, Any, Final, cast  # noqa: TID251 - type checkers see other definitions than Python
 
 from pykraft.faults.fields import Fields
 from pykraft.protocol.api import ApiKey, request_class
