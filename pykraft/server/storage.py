@@ -49,7 +49,7 @@ def open_storage(
     Raises LogError (ForeignDirectoryError for the directory of another node or cluster), StorageError, OSError.
     """
     if cluster_id is not None:
-        _check_cluster_id(cluster_id)
+        check_cluster_id(cluster_id)
     if METADATA_DIRECTORY in (resolved := directory.resolve()).parts and read_meta_properties(directory) is None:
         parent = Path(*resolved.parts[: resolved.parts.index(METADATA_DIRECTORY)])
         raise StorageError(
@@ -134,7 +134,7 @@ def _properties(
     return properties
 
 
-def _check_cluster_id(text: str) -> None:
+def check_cluster_id(text: str) -> None:
     """Raise StorageError for an empty, unprintable or padded cluster id.
 
     It need not be a UUID: some old ZooKeeper clusters have other ids, which brokers accept.

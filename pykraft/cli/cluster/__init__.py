@@ -6,10 +6,11 @@ import os
 import sys
 from contextlib import closing
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 lazy import trio
 
+from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
 from pykraft.cli.cluster.from_log import from_log_options, shape_of
 from pykraft.cli.controller import key_value
 from pykraft.cli.shared.argument_types import byte_count
@@ -17,6 +18,9 @@ from pykraft.cli.shared.common import DONE, UsageError, host_port, json_option, 
 from pykraft.server.event_loop import favour_event_loop
 lazy from pykraft.cli.cluster.output import Output
 lazy from pykraft.cli.cluster.process import serve
+lazy from pykraft.cli.cluster.zookeeper_mode import prepare_migration
+
+ZOOKEEPER_PORT: Final = 2181
 
 
 class Topic(NamedTuple):
@@ -39,7 +43,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "example: pykraft cluster --brokers 3 --topic orders:6:3\n"
         "example: pykraft cluster --port 0 --control 127.0.0.1:0 --override min.insync.replicas=2 --json\n"
         "example: pykraft cluster --security sasl_ssl --authorizer\n"
-        "example: pykraft cluster --from-log /var/kafka/metadata --until 03:15:00"
+        "example: pykraft cluster --from-log /var/kafka/metadata --until 03:15:00\n"
+        "example: pykraft cluster --mode zookeeper --topic orders:6:3 --control 127.0.0.1:8080"
     )
     cluster_options(parser, port=9092)
     json_option(parser, "print events as JSON lines; the first is `ready`, with bootstrap_servers")
@@ -54,6 +59,25 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
     one_of("--broker-ids", type=_numbers, metavar="ID,…", help="the ids of the brokers")
     from_log_options(parser)
     option(
+        "--mode",
+        choices=BROKER_MODES,
+        help="with zookeeper, begin with ZooKeeper and ZooKeeper-mode brokers of 3.4 to 3.9, for a migration to KRaft"
+        " (default: kraft)",
+    )
+    option(
+        "--like-kafka",
+        action=argparse.BooleanOptionalAction,
+        help="whether the controllers of a migration have the known problems of Kafka's (default: they avoid them, and"
+        " the check fails if the test was spared one)",
+    )
+    option(
+        "--zookeeper-port",
+        type=int,
+        metavar="PORT",
+        help="ZooKeeper's port on --host; 0 takes a free one"
+        + (f" (default: {ZOOKEEPER_PORT}, or 0 with --port)" if port else " (default: 0)"),
+    )
+    option(
         "--controllers", type=int, default=1, metavar="N", help="number of controllers, with ids from 3000 (default: 1)"
     )
     option(
@@ -66,7 +90,7 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
     option(
         "--port",
         "--ports",
-        type=_numbers,
+        type=_ports,
         metavar="PORT,…",
         help="the first of the brokers' consecutive ports, or one for each broker; 0 takes free ports"
         f" (default: {port}, or as in the setting listeners)",
@@ -86,7 +110,7 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
     option(
         "--advertised-port",
         "--advertised-ports",
-        type=_numbers,
+        type=_ports,
         metavar="PORT,…",
         help="the ports that the brokers give to clients, such as those of a proxy or a container's mapped ports: the"
         " first of consecutive ports, or one for each broker (default: --port)",
@@ -187,6 +211,12 @@ def _numbers(text: str) -> list[int]:
         raise argparse.ArgumentTypeError(f"{text!r} is not a list of numbers with commas between") from None
 
 
+def _ports(text: str) -> int | list[int]:
+    """Parse the first of consecutive ports, or one port for each broker."""
+    ports = _numbers(text)
+    return ports[0] if len(ports) == 1 else ports
+
+
 def _topic(text: str) -> Topic:
     name, *counts = text.split(":")
     are_numbers = all(each.isascii() and each.isdigit() and len(each) < 10 for each in counts)
@@ -199,13 +229,21 @@ def prepare(options: argparse.Namespace) -> None:
     """Validate the cluster options, prepare this process and its logging, and read --from-log if it is given."""
     if options.control_token is not None and options.control is None:
         raise UsageError("--control-token is for --control: give that, too")
+    options.has_zookeeper = is_zookeeper_mode(options.mode or "kraft")
+    for name, value in {"--like-kafka": options.like_kafka, "--zookeeper-port": options.zookeeper_port}.items():
+        if value is not None and not options.has_zookeeper:
+            raise UsageError(f"{name} is for a migration: add --mode zookeeper")
+    if options.zookeeper_port is None:
+        options.zookeeper_port = ZOOKEEPER_PORT if options.port is None and options.default_port else 0
     if options.port is None:
-        options.port = [0 if "listeners" in dict(options.override) else options.default_port]
+        options.port = 0 if "listeners" in dict(options.override) else options.default_port
     favour_event_loop()
     set_up_logging()
     if "PYKRAFT_LOG" not in os.environ:
         logging.getLogger("pykraft").setLevel(logging.WARNING)  # The controller's log would bury the addresses.
-    options.shape = shape_of(options)
+    if options.has_zookeeper:
+        prepare_migration(options)
+    options.shape = None if options.has_zookeeper else shape_of(options)
 
 
 def run(options: argparse.Namespace) -> int:

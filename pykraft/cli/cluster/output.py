@@ -37,6 +37,7 @@ class Output:
 def _how_to_connect(ready: Mapping[str, Any]) -> str:
     rows = [
         ("bootstrap.servers", ready["bootstrap_servers"]),
+        *([("zookeeper.connect", ready["zookeeper"])] if "zookeeper" in ready else []),
         *((f"listener {one_line(name)}", servers) for name, servers in list(ready["listeners"].items())[1:]),
         ("broker ids", ", ".join(str(each["id"]) for each in ready["brokers"])),
         *([("down, as in the log", ", ".join(map(str, ready["down"])))] if ready["down"] else []),

@@ -2,7 +2,7 @@
 
 import argparse
 import tempfile
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -18,14 +18,21 @@ from pykraft.journal.file import JournalFile
 from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
+from pykraft.testing.clusters.chaos.cluster_faults import ClusterFaults
 from pykraft.testing.clusters.cluster_handle import Cluster, faults_of
 from pykraft.testing.clusters.cluster_topics import StartTopic
+lazy from pykraft.cli.cluster.zookeeper_mode import zookeeper_cluster
 lazy from pykraft.testing.http.brokers import BROKERS
 lazy from pykraft.testing.http.records import RECORDS
-lazy from pykraft.testing.http.serve import ControlSettings, open_control
+lazy from pykraft.testing.http.serve import ControlInterface, ControlSettings, open_control
+lazy from pykraft.testing.http.serve_migration import run_migration
+lazy from pykraft.testing.migration.handle import KafkaMigration, check_nodes, migration_faults
 lazy from pykraft.toolkit.ui.page_process import run_with_pages
 
 CHECK_INTERVAL_S: Final = 1.0
+
+type AnyCluster = Cluster | KafkaMigration
+"""The handle of `pykraft cluster`: a `KafkaMigration` with --mode zookeeper."""
 
 
 async def serve(options: argparse.Namespace, emit: Emit) -> None:
@@ -34,11 +41,11 @@ async def serve(options: argparse.Namespace, emit: Emit) -> None:
         nursery.start_soon(run_cluster, options, emit, _keep)
 
 
-async def _keep(cluster: Cluster) -> None:
+async def _keep(cluster: AnyCluster) -> None:
     await trio.sleep_forever()
 
 
-async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cluster], Awaitable[None]]) -> None:
+async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[AnyCluster], Awaitable[None]]) -> None:
     """Run the cluster until `use` returns. Optional features are imported only if the options enable them."""
     token = read_token(options.control_token)
     check_plan(options.faults)
@@ -47,9 +54,9 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cl
         if options.journal:
             sink = stack.enter_context(closing(JournalFile(options.journal, "controller")))
         journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
-        started: list[Cluster] = []
+        started: list[AnyCluster] = []
 
-        async def note_and_use(cluster: Cluster) -> None:
+        async def note_and_use(cluster: AnyCluster) -> None:
             started.append(cluster)
             await use(cluster)
 
@@ -63,7 +70,7 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cl
                 journal,
                 run,
                 emit,
-                lambda: faults_of(started[0]).clients_view() if started else None,
+                lambda: faults_of_any(started[0]).clients_view() if started else None,
             )
 
 
@@ -72,7 +79,7 @@ async def _run(
     directory: Path,
     journal: Journal,
     token: str | None,
-    use: Callable[[Cluster], Awaitable[None]],
+    use: Callable[[AnyCluster], Awaitable[None]],
     emit: Emit,
     on_start: Callable[[Node], None] | None = None,
 ) -> None:
@@ -82,34 +89,62 @@ async def _run(
         if is_ready and event != "ready":  # Programs read the addresses from the first line, and from no other.
             emit(event, **fields)
 
-    cluster = _assemble(options, directory, journal, emit_after_ready, on_start)
-    started, reported = trio.Event(), {}
-    try:
-        with planned_rules(options.faults, cluster.rules):
+    async def announce_and_use(cluster: AnyCluster, ready: Mapping[str, object]) -> None:
+        nonlocal is_ready
+        emit("ready", **ready, topics=[each.name for each in options.topic])
+        is_ready = True
+        try:
             async with trio.open_nursery() as nursery:
-                if options.control:
-                    control = await open_control(ControlSettings(options.control.host, options.control.port, token))
-                    nursery.start_soon(partial(control.serve, cluster, BROKERS, RECORDS, started=started))
-                    reported = control.reported
-                await trio.to_thread.run_sync(cluster.start)
-                if options.security:
-                    reported = {**_for_clients(cluster, directory), **reported}
-                emit("ready", **_description(cluster), topics=[each.name for each in options.topic], **reported)
-                is_ready = True
-                started.set()
                 nursery.start_soon(_check, cluster)
                 await use(cluster)
                 nursery.cancel_scope.cancel()
+        finally:
+            is_ready = False
+
+    control = options.control and await open_control(ControlSettings(options.control.host, options.control.port, token))
+    if options.has_zookeeper:
+        start = zookeeper_cluster(options, directory, journal, emit_after_ready, on_start)
+        await run_migration(start, control, options.faults, announce_and_use)
+    else:
+        cluster = _assemble(options, directory, journal, emit_after_ready, on_start)
+        await _run_kraft(cluster, options, directory, control, announce_and_use)
+
+
+async def _run_kraft(
+    cluster: Cluster,
+    options: argparse.Namespace,
+    directory: Path,
+    control: ControlInterface | None,
+    use: Callable[[Cluster, Mapping[str, object]], Awaitable[None]],
+) -> None:
+    started, reported = trio.Event(), {} if control is None else control.reported
+    try:
+        with planned_rules(options.faults, cluster.rules):
+            async with trio.open_nursery() as nursery:
+                if control is not None:
+                    nursery.start_soon(partial(control.serve, cluster, BROKERS, RECORDS, started=started))
+                await trio.to_thread.run_sync(cluster.start)
+                for_clients = _for_clients(cluster, directory) if options.security else {}
+                started.set()
+                await use(cluster, {**_description(cluster), **for_clients, **reported})
+                nursery.cancel_scope.cancel()
     finally:
         with trio.CancelScope(shield=True):
-            is_ready = False
             await trio.to_thread.run_sync(cluster.stop)
 
 
-async def _check(cluster: Cluster) -> None:
+async def _check(cluster: AnyCluster) -> None:
     while True:
         await trio.sleep(CHECK_INTERVAL_S)
-        cluster.check()
+        if isinstance(cluster, Cluster):
+            cluster.check()
+        else:
+            check_nodes(cluster)
+
+
+def faults_of_any(cluster: AnyCluster) -> ClusterFaults:
+    """Return the faults and chaos runs of a cluster in either mode."""
+    return faults_of(cluster) if isinstance(cluster, Cluster) else migration_faults(cluster)
 
 
 def _assemble(
@@ -124,8 +159,8 @@ def _assemble(
         cluster_id=options.cluster_id,
         host=options.host,
         advertised_host=options.advertised_host,
-        port=_first_or_all(options.port),
-        advertised_port=options.advertised_port and _first_or_all(options.advertised_port),
+        port=options.port,
+        advertised_port=options.advertised_port,
         racks=options.racks,
         bootstrap_port=options.bootstrap_port,
         authorizer=options.authorizer,
@@ -137,10 +172,6 @@ def _assemble(
         on_start=on_start,
         **{name: value for name, value in given.items() if value is not None},
     )
-
-
-def _first_or_all(ports: list[int]) -> int | list[int]:
-    return ports[0] if len(ports) == 1 else ports
 
 
 def _for_clients(cluster: Cluster, directory: Path) -> dict[str, Any]:

@@ -396,9 +396,9 @@ class Cluster(Quorum, ClientCalls):
         if self._broker_thread is None:
             for each in self.brokers.values():
                 for listener in server_of(each).state.listener_addresses():
-                    _check_address(f"broker {each.broker_id}", listener.host, listener.port)
+                    check_address(f"broker {each.broker_id}", listener.host, listener.port)
             if self._bootstrap is not None:
-                _check_address("the bootstrap address", self._bootstrap.host, self._bootstrap.port)
+                check_address("the bootstrap address", self._bootstrap.host, self._bootstrap.port)
         super().start(timeout_s)
         if self._broker_thread is None:
             if acls := self._acls_to_create:
@@ -536,7 +536,7 @@ def described_groups(handle: Cluster) -> list[str]:
     return [*brokers.removed_groups, *brokers.last_groups]
 
 
-def _check_address(name: str, host: str, port: int) -> None:
+def check_address(name: str, host: str, port: int) -> None:
     """Raise SimulatedBrokerError if nothing can listen at an address: usually another Kafka has the port."""
     try:
         check_port(host, port)

@@ -17,6 +17,7 @@ from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
 from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_started, wait_usable
 from pykraft.protocol.api import api_name
+from pykraft.testing.clusters.chaos.cluster_faults import ClusterFaults
 from pykraft.testing.clusters.client_calls import ClientCalls, WithClients
 from pykraft.testing.controllers.controller_handle import Controller, thread_of
 from pykraft.testing.controllers.handle import group_of, open_ui
@@ -250,6 +251,8 @@ class KafkaMigration(RequestCalls, ClientCalls):
     @property
     def bootstrap_servers(self) -> str:
         """The value of bootstrap.servers for clients."""
+        if self._clients is not None:
+            return self._clients.bootstrap_servers
         return ",".join(broker.address for broker in self.brokers)
 
     @property
@@ -432,6 +435,18 @@ class KafkaMigration(RequestCalls, ClientCalls):
 def stages_of(migration: KafkaMigration) -> Stages:
     """Return the stages and nodes behind a migration's handle, for pykraft's own code."""
     return migration._stages  # noqa: SLF001 - hidden from users, not from this module
+
+
+def migration_faults(migration: KafkaMigration) -> ClusterFaults:
+    """Return the faults and chaos runs behind a simulated migration's handle, for pykraft's own code."""
+    return migration._with_clients().faults  # noqa: SLF001 - hidden from users, not from this module
+
+
+def check_nodes(migration: KafkaMigration) -> None:
+    """Raise the error of a node that has failed by itself, for a command that runs the migration."""
+    for group in stages_of(migration).nodes.groups.values():
+        for node_id in group:
+            group.check(node_id)
 
 
 def stop_with(migration: KafkaMigration, stop: Callable[[], object]) -> None:

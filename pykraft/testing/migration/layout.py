@@ -1,40 +1,21 @@
 """Describes the cluster that a migration test begins with: its nodes, their settings and its znodes."""
 
-import sys
 from collections.abc import Mapping, Sequence
-from contextlib import closing
 from dataclasses import dataclass, field
-from functools import partial
-from pathlib import Path
-from typing import Any, Final, NamedTuple
+from itertools import count, cycle, islice
+from typing import Any, Final
 
-from pykraft.client.zk_reader import read_assigned
-from pykraft.common.blocking import run_blocking
-from pykraft.common.documents import read_json
-from pykraft.config.properties import Properties, properties_text
 from pykraft.config.setting_text import setting_texts
 from pykraft.core.controller.known_keys import check_keys
-from pykraft.core.controller.secrets import HIDDEN
-from pykraft.core.migration.zk_contents import PlainPasswords
-from pykraft.faults.errors import FaultError, check_count
+from pykraft.faults.errors import FaultError
 from pykraft.lab import jars, releases
 from pykraft.lab.configs import AUTHORIZER_SETTINGS, GROUP_SETTINGS, ZK_AUTHORIZER
 from pykraft.lab.errors import LabError
+from pykraft.lab.quorum import FIRST_ID
 from pykraft.testing.clusters.cluster_layout import internal_replication
-from pykraft.testing.clusters.cluster_topics import check_topics
-from pykraft.testing.migration.local_copy import LocalCopy, default_files
-from pykraft.toolkit.migration.preflight.tree import Survey, check_zookeeper
-from pykraft.toolkit.migration.settings.setting_readers import (
-    AUTHORIZER,
-    IBP,
-    MIGRATION_FLAG,
-    SECRET,
-    ZOOKEEPER_CONNECT,
-)
-from pykraft.zookeeper import paths, znodes
-from pykraft.zookeeper.dump import load_tree, tree_from_json
+from pykraft.testing.migration.origin import Origin
+from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER, IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 
 _OWN_KEYS: Final = frozenset(
     {
@@ -102,15 +83,15 @@ class Layout:
 
 
 def kafka_settings(
-    given: Mapping[str, object], *, is_checked: bool, options: Sequence[str] = ()
+    given: Mapping[str, object], *, is_checked: bool, options: Sequence[str] = (), separator: str = "_"
 ) -> dict[str, str | None]:
     """Convert keyword arguments to Kafka's dotted settings. Raises ConfigError, FaultError.
 
     Unknown keys are refused only with `is_checked`, since real nodes may have plugins. `options` are further names to
-    suggest for an unknown key.
+    suggest for an unknown key, and `separator` is the one that the suggestion has.
     """
     if is_checked:
-        check_keys(given, others=options, separator="_")
+        check_keys(given, others=options, separator=separator)
     settings = setting_texts({name.replace("_", "."): value for name, value in given.items()})
     if own := sorted(settings.keys() & _OWN_KEYS):
         raise FaultError(f"{own[0]}: the migration sets this for each node and stage, so leave it out")
@@ -130,48 +111,43 @@ def migratable_version(release: object) -> str:
     return version
 
 
-class Origin(NamedTuple):
-    """The brokers and znodes that a cluster begins with, and the broker settings that these znodes need."""
+def layout_of(
+    origin: Origin,
+    release: str | Sequence[str],
+    controllers: int,
+    settings: Mapping[str, str | None],
+    *,
+    controller: str = "pykraft",
+    controller_settings: Mapping[str, Any] = frozendict(),
+    controller_release: str | None = None,
+    like_kafka: bool = False,
+    log_dirs: int = 1,
+    security: str | None = None,
+) -> Layout:
+    """Give each node its id and release. The options are as in `kafka_migration`. Raises FaultError, LabError."""
+    versions = _versions(release, origin.brokers)
+    if controller_release is None and (like_kafka or controller == "kafka"):
+        controller_release = releases.newest(list(versions.values()))
+    controller_version = None if controller_release is None else migratable_version(controller_release)
+    releases.require_migratable([], [controller_version] if controller_version and controller == "kafka" else [])
+    return Layout(
+        versions=versions,
+        controllers=list(islice((each for each in count(FIRST_ID) if each not in versions), controllers)),
+        zookeeper=origin.zookeeper,
+        settings={**origin.settings, **settings},
+        controller_settings=controller_settings,
+        racks=origin.racks,
+        controller_version=controller_version,
+        like_kafka=like_kafka,
+        log_dirs=log_dirs,
+        security=security,
+    )
 
-    brokers: list[int]
-    racks: dict[int, str]
-    zookeeper: FakeZooKeeper
-    settings: dict[str, str]
 
-
-def small_cluster(brokers: int, topics: Mapping[str, int], *, has_configs: bool) -> Origin:
-    """Build the znodes of a cluster with these brokers and topics. Raises FaultError, ValueError.
-
-    With `has_configs`, each topic has a retention.ms.
-    """
-    check_count(brokers, "brokers")
-    check_topics(topics)
-    zookeeper = small_zookeeper(ids := range(1, brokers + 1), topics)
-    if not has_configs:
-        for name in topics:
-            zookeeper.tree.nodes[paths.topic_config(name)].data = znodes.encode_config({})
-    return Origin(list(ids), {}, zookeeper, {})
-
-
-def read_dump(path: Path, *, has_secret: bool) -> Origin:
-    """Read the output of `pykraft zk dump --raw`, without the real cluster's addresses.
-
-    Encrypted configs are left out unless the test `has_secret`.
-    Raises FaultError, FormatVersionError, UserFileError, ZnodeError.
-    """
-    tree = read_json(path, "a raw ZooKeeper dump", partial(tree_from_json, source=str(path)))
-    if missing := [
-        each for each in (paths.CLUSTER_ID, paths.CONTROLLER_EPOCH, paths.BROKER_TOPICS) if each not in tree
-    ]:
-        raise FaultError(f"{path} has no {missing[0]}: dump the whole cluster, with the chroot of its brokers")
-    facts = check_zookeeper(Survey(tree=tree))[1]
-    needed = Properties(default_files([0], [], facts)[0])
-    copy = LocalCopy({0: "" if has_secret else properties_text({SECRET: HIDDEN})}, [])
-    zookeeper = FakeZooKeeper()
-    with closing(zookeeper.connect(request_bytes_max=sys.maxsize)) as port:
-        run_blocking(load_tree, port, copy.znodes(tree))
-        holders = run_blocking(read_assigned, port, PlainPasswords()).replicas
-    if not (brokers := sorted({*facts.brokers, *holders})):
-        raise FaultError(f"{path} has no broker and no replica: take the dump while the brokers run")
-    racks = {broker_id: each.rack for broker_id, each in facts.brokers.items() if each.rack}
-    return Origin(brokers, racks, zookeeper, {key: needed[key] for key in needed.keys() - {SECRET, "broker.id"}})
+def _versions(release: str | Sequence[str], brokers: Sequence[int]) -> dict[int, str]:
+    versions = [migratable_version(each) for each in ([release] if isinstance(release, str | float) else release)]
+    if not 0 < len(versions) <= len(brokers):
+        raise FaultError(
+            f"release={release!r}: give at least one release, and at most one for each of {len(brokers)} brokers"
+        )
+    return dict(zip(brokers, cycle(versions)))

@@ -12,7 +12,7 @@ from pykraft.broker.metadata.followed_log import FollowedLog
 from pykraft.common.address import HostPort
 from pykraft.common.descriptors import allow_descriptors
 from pykraft.common.polling import poll
-from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.core.controller.authorizer import EVERYONE
 from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
 from pykraft.core.controller.releases import Release
@@ -34,10 +34,11 @@ from pykraft.testing.migration.replication import Leader, count_behind
 from pykraft.testing.migration.zookeeper_mode import ZooKeeperModes
 from pykraft.testing.migration.zookeeper_sessions import RACK, ZooKeeperSessions
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Mode, controller_addresses, mode_of
-from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER, SUPER_USERS
+from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER, INTER_BROKER_LISTENER, SUPER_USERS
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
+_LISTENER_KEYS: Final = ("listeners", "advertised.listeners", PROTOCOL_MAP, INTER_BROKER_LISTENER)
 METADATA_TIMEOUT_S: Final = 2.0
 CATCH_UP_S_MAX: Final = 2.0
 """How long to wait without progress while a starting broker rejoins its ISRs. A fault may keep it out forever."""
@@ -49,7 +50,8 @@ class SimulatedBrokers:
     """A `NodeGroup` of brokers that serve clients, and start out running in ZooKeeper mode. Call `close` at the end.
 
     `files` has their server.properties files, and `versions` their Kafka versions. `leader` returns the active
-    controller, if there is one. Pauses of the brokers' thread are added to `stalls`. Raises ConfigError.
+    controller, if there is one. Pauses of the brokers' thread are added to `stalls`. `requests` is a quorum's state,
+    if the brokers are to share its journal and its rules. Raises ConfigError.
     """
 
     def __init__(
@@ -59,13 +61,17 @@ class SimulatedBrokers:
         leader: Leader,
         versions: Mapping[int, str],
         stalls: Stalls,
+        *,
+        requests: HandleState | None = None,
+        stored_bytes_max: int | None = None,
     ) -> None:
         self._paths, self._zookeeper, self._leader, self._versions = dict(files), zookeeper, leader, dict(versions)
         self.sessions = ZooKeeperSessions(zookeeper)
         self._modes = ZooKeeperModes(self.sessions)
-        self.requests = HandleState(History((), None), Rules())
+        self._stored_bytes_max = stored_bytes_max
+        self.requests = requests or HandleState(History((), None), Rules())
         """The journal and the fault rules of the requests that the brokers receive."""
-        self.requests.rules.scope = Scope(frozenset())
+        self.requests.rules.scope = self.requests.rules.scope or Scope(frozenset())
         self.all = ClusterBrokers(self._build, [*map(self._place, files)], self._versions[min(files)])
         allow_descriptors(descriptors_for(len(files)))
         with ExitStack() as self._stack:
@@ -105,9 +111,9 @@ class SimulatedBrokers:
             broker.start()
 
     def address(self, node_id: int) -> str:
-        """Return the `host:port` of a broker's listener."""
+        """Return the `host:port` that a broker gives to clients."""
         config = read_config(self._paths[node_id])
-        return str(config.listeners[config.inter_broker_listener_name])
+        return str(next(iter((config.listeners | config.advertised_listeners).values())))
 
     def wait_usable(self) -> None:
         """Wait a moment until each running broker lists all running brokers. A test's fault may prevent that."""
@@ -169,17 +175,19 @@ class SimulatedBrokers:
             before, left = left, poll(behind, CATCH_UP_S_MAX, until=float(left).__gt__)
 
     def _place(self, node_id: int) -> BrokerSpec:
-        return BrokerSpec(node_id, HostPort.parse(self.address(node_id)).port, None)
+        return BrokerSpec(node_id, next(iter(read_config(self._paths[node_id]).listeners.values())).port, None)
 
     def _build(self, place: BrokerSpec, _release: str) -> SimulatedBroker:
         cluster_id, version = cluster_id_in(self._zookeeper) or "", self._versions[place.broker_id]
         broker = SimulatedBroker(place.broker_id, cluster_id, ("", 0), port=place.port, release=version)
         apis = release_apis(broker.release).items()
         served = [key for key, api in apis if "broker" in api.listeners]
-        clients = broker.serve_clients(gate=self.requests.broker_gate(place.broker_id, served))
+        file, gate = read_config(self._paths[place.broker_id]), self.requests.broker_gate(place.broker_id, served)
+        listeners = {key: file[key] for key in _LISTENER_KEYS if key in file}
+        clients = broker.serve_clients(listeners, gate=gate, stored_bytes_max=self._stored_bytes_max)
         # Rules that hold a request to the controller rely on Kafka's timeout, after which the broker would repeat it.
         clients.channel.request_timeout_s, clients.metadata_fetcher.voters = REQUEST_TIMEOUT_S, None
-        if (log_dirs := len(read_config(self._paths[place.broker_id]).log_directories)) > 1:
+        if (log_dirs := len(file.log_directories)) > 1:
             clients.lifecycle.format_directories(log_dirs)
         # Under a KRaft controller, Kafka names a random broker. `migration run` recognises that controller by it.
         server_of(broker).state.draw_controller = lambda alive: random.choice([*alive]) if alive else None
@@ -190,11 +198,7 @@ class SimulatedBrokers:
         """Apply a stopped broker's file. As in Kafka, it keeps its metadata log only for a start in KRaft mode."""
         file, server = read_config(self._paths[broker.broker_id]), server_of(broker)
         mode, version = mode_of(file), self._versions[broker.broker_id]
-        broker.release, broker.rack, broker.listener_name = (
-            version,
-            file.get(RACK) or None,
-            file.inter_broker_listener_name,
-        )
+        broker.release, broker.rack = version, file.get(RACK) or None
         broker.inter_broker_protocol_level = protocol_version([file])
         server.state.knows_quorum = mode is not Mode.ZOOKEEPER
         if mode is not Mode.ZOOKEEPER:

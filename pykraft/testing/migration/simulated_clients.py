@@ -8,7 +8,9 @@ from functools import partial
 import trio
 
 from pykraft.broker.broker import clients_of, server_of
+from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.topic_creation import TopicCreator
+from pykraft.common.address import HostPort
 from pykraft.common.polling import poll
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.errors import PykraftError
@@ -19,6 +21,7 @@ from pykraft.testing.controllers.handle import copied_image_of
 from pykraft.testing.controllers.start import started
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.effects import MigrationEffects
+from pykraft.testing.migration.serving import Serving
 from pykraft.testing.migration.simulated_brokers import METADATA_TIMEOUT_S, SimulatedBrokers
 from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
@@ -27,12 +30,17 @@ from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
 class SimulatedClients:
     """The state behind the calls of a simulated `KafkaMigration` that concern the brokers' clients."""
 
-    def __init__(self, nodes: SimulatedNodes) -> None:
+    def __init__(self, nodes: SimulatedNodes, serving: Serving | None) -> None:
         group = nodes.groups[Kind.BROKER]
         assert isinstance(group, SimulatedBrokers)
         self._nodes, self._group, self.requests = nodes, group, group.requests
         effects = partial(MigrationEffects, nodes.controllers.handle, group, self.wait_for_metadata)
-        faults = ClusterFaults(nodes.controllers.handle, group.all, effects, has_bootstrap=False)
+        self._bootstrap: HostPort | None = None
+        if serving is not None and serving.bootstrap_port is not None:
+            bootstrap = BootstrapAddress(serving.host, serving.bootstrap_port, group.all.serving)
+            group.all.start(bootstrap.serve)
+            self._bootstrap = HostPort(serving.advertised_host or serving.host, bootstrap.port)
+        faults = ClusterFaults(nodes.controllers.handle, group.all, effects, has_bootstrap=self._bootstrap is not None)
         self.parts = WithClients(group.all, faults, Counter())
         self.rules, self.journal = group.requests.rules, group.requests.journal
         self.cluster_id = group.all.newest().cluster_id
@@ -40,8 +48,8 @@ class SimulatedClients:
 
     @property
     def bootstrap_servers(self) -> str:
-        """The brokers' addresses."""
-        return ",".join(each.address for each in self._group.all)
+        """The brokers' addresses, or the one address in front of them."""
+        return str(self._bootstrap or ",".join(map(self._group.address, sorted(self._group))))
 
     def groups(self) -> list[str]:
         """Describe each consumer group for a failed test's report, as long as the brokers run."""
@@ -92,9 +100,9 @@ def _has_caught_up(own: MetadataImage, wanted: MetadataImage) -> bool:
 
 
 @contextmanager
-def simulated_clients(nodes: SimulatedNodes) -> Iterator[SimulatedClients]:
+def simulated_clients(nodes: SimulatedNodes, serving: Serving | None) -> Iterator[SimulatedClients]:
     """Accept faults during a block. At its end, raise UnmetRuleError for a rule at the brokers that never applied."""
-    clients = SimulatedClients(nodes)
+    clients = SimulatedClients(nodes, serving)
     clients.parts.faults.open()
     started.add(clients)
     try:

@@ -2,19 +2,23 @@
 
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self
 
+from pykraft.broker.endpoints import NODE_LISTENER
 from pykraft.config.properties import LATIN_1
 from pykraft.core.controller.known_keys import check_keys
 from pykraft.core.image.metadata_version import LATEST_PRODUCTION, metadata_version_from_text
 from pykraft.faults.errors import FaultError
 from pykraft.server.running_clock import Stalls
 from pykraft.testing.controllers.controller_handle import Controller
+from pykraft.testing.controllers.handle import group_of
 from pykraft.testing.migration.light_brokers import LightBrokers
 from pykraft.testing.migration.local_copy import LocalCopy, default_files, is_replaced, protocol_version
 from pykraft.testing.migration.nodes import LocalNodes, edit_config, local_plan, read_config
 from pykraft.testing.migration.ports import Ports
+from pykraft.testing.migration.serving import Serving
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers, cluster_id_in
 from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
 from pykraft.testing.migration.thread_controllers import ThreadControllers
@@ -46,12 +50,14 @@ class SimulatedNodes(LocalNodes):
         broker_options: Mapping[int, Mapping[str, Any]] | None = None,
         controller_options: Mapping[str, Any] | None = None,
         versions: Mapping[int, str] | None = None,
+        serving: Serving | None = None,
     ) -> None:
         """Write the nodes' files and start the brokers. Raises ConfigError.
 
         The files come from `copy`, or else have Kafka's defaults; their zookeeper.connect ends with `chroot`.
         `controller_options` go to `controller()`. With the brokers' Kafka `versions` by id, the brokers serve clients,
         so leave them out if ZooKeeper has real credentials. Without, they are `LightBrokers` with `broker_options`.
+        `serving` has the addresses and the journal of a command.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
         self._copy = copy = copy or LocalCopy(
@@ -65,6 +71,9 @@ class SimulatedNodes(LocalNodes):
             for node_id, path in (paths[Kind.BROKER] | paths[Kind.CONTROLLER]).items():
                 text = copy.file(node_id, plan.zookeeper, directory / f"data-{node_id}", self.ports.of)
                 path.write_text(text, LATIN_1, newline="")
+                if serving is not None and node_id in broker_ids:
+                    free_port = partial(self.ports.of, node_id, NODE_LISTENER)
+                    edit_config(path, serving.listener_settings(read_config(path), node_id, free_port))
             self.version = protocol_version(map(read_config, paths[Kind.BROKER].values())) or LATEST_PRODUCTION
             stalls = Stalls()
             threads = ThreadControllers(
@@ -76,6 +85,7 @@ class SimulatedNodes(LocalNodes):
                 cluster_id_in(zookeeper),
                 stalls,
                 is_in_test=versions is not None,
+                serving=serving,
             )
             simulated: LightBrokers | SimulatedBrokers
             if versions is None:
@@ -83,7 +93,15 @@ class SimulatedNodes(LocalNodes):
                 options = {each: level | dict((broker_options or {}).get(each, {})) for each in broker_ids}
                 simulated = LightBrokers(paths[Kind.BROKER], zookeeper, lambda: threads.leader, options)
             else:
-                simulated = SimulatedBrokers(paths[Kind.BROKER], zookeeper, lambda: threads.leader, versions, stalls)
+                simulated = SimulatedBrokers(
+                    paths[Kind.BROKER],
+                    zookeeper,
+                    lambda: threads.leader,
+                    versions,
+                    stalls,
+                    requests=None if serving is None else group_of(threads.handle).state,
+                    stored_bytes_max=None if serving is None else serving.stored_bytes_max,
+                )
             stack.callback(simulated.close)
             super().__init__(zookeeper, directory, plan, simulated, threads)
             self._stack = stack.pop_all()

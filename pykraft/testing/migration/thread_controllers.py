@@ -25,6 +25,7 @@ from pykraft.testing.controllers.state import STOPPED
 from pykraft.testing.controllers.zookeeper_access import ZooKeeper
 from pykraft.testing.migration.nodes import read_config
 from pykraft.testing.migration.ports import Ports
+from pykraft.testing.migration.serving import Serving
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, mode_of
 from pykraft.toolkit.migration.settings.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, without_listener
 
@@ -53,7 +54,8 @@ class ThreadControllers:
     `paths` has their server.properties files. `version` is the brokers' inter.broker.protocol.version. `options` are
     options of `pykraft.testing.controller`, and take precedence over the files. `cluster_id` is used to format an empty
     disk in KRaft mode. `broker_stalls` has the pauses of simulated brokers, which do not count against their sessions.
-    `is_in_test` is false in a rehearsal, whose user wants every warning. Raises ConfigError.
+    `is_in_test` is false in a rehearsal, whose user wants every warning. `serving` has a command's journal and
+    receives its events. Raises ConfigError.
     """
 
     def __init__(
@@ -67,17 +69,22 @@ class ThreadControllers:
         broker_stalls: Stalls | None = None,
         *,
         is_in_test: bool = True,
+        serving: Serving | None = None,
     ) -> None:
         self._cluster_id, self._broker_stalls, self._is_in_test = cluster_id, broker_stalls, is_in_test
         self._paths, self._zookeeper, self._version = paths, zookeeper, version
-        self._ports = ports
+        self._ports, self._serving = ports, serving
         self.renew(options)
 
     def renew(self, options: Mapping[str, Any]) -> None:
         """Recreate the stopped controllers with new `options`. This replaces `handle`."""
         self._options = options
         nodes = [self._node(node_id, Mode.MIGRATION) for node_id in self._paths]
-        self.handle: Controller | Quorum = Controller(*nodes[0]) if len(nodes) == 1 else Quorum.of(nodes)
+        self.handle: Controller | Quorum
+        if (serving := self._serving) is not None:
+            self.handle = Quorum.of(nodes, journal=serving.journal, emit=serving.emit, on_start=serving.on_start)
+        else:
+            self.handle = Controller(*nodes[0]) if len(nodes) == 1 else Quorum.of(nodes)
         for node_id, (settings, _) in zip(self._paths, nodes, strict=True):
             self._thread(node_id).address = f"{settings.host}:{settings.port}"
             self._thread(node_id).broker_stalls = self._broker_stalls

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from pykraft.common.address import HostPort
 from pykraft.common.polling import async_poll
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.protocol.errors import ErrorCode
@@ -94,15 +95,16 @@ class ZooKeeperSessions:
         `deliver` takes the requests of ZooKeeper's controller. A broker without it, as in a rehearsal, can be elected
         but does no work, so that leaders and ISRs stay as they were copied from the real cluster.
         """
-        plain = next(iter(config.listeners.values()))
+        advertised = _advertised(config)
+        plain = next(iter(advertised.values()))
         registration = znodes.BrokerRegistration(
             version=5,
             host=plain.host,
             port=plain.port,
             timestamp_ms=self.zookeeper.now_ms(),
-            endpoints=[f"{name}://{address}" for name, address in config.listeners.items()],
+            endpoints=[f"{name}://{address}" for name, address in advertised.items()],
             rack=config.get(RACK) or None,
-            listener_security_protocol_map=dict.fromkeys(config.listeners, "PLAINTEXT"),
+            listener_security_protocol_map=dict.fromkeys(advertised, "PLAINTEXT"),
         )
         wanted = [*paths.PERSISTENT_PATHS, *(_acl_paths() if config.is_set(AUTHORIZER) else ())]
         with self.zookeeper.lock:
@@ -228,6 +230,10 @@ def _acl_paths() -> list[str]:
     return [*stores, paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED]
 
 
+def _advertised(config: KafkaConfig) -> dict[str, HostPort]:
+    return config.listeners | config.advertised_listeners
+
+
 def _live_broker(node_id: int, config: KafkaConfig) -> UpdateMetadataBroker:
-    listeners = [UpdateMetadataEndpoint(each.port, each.host, name) for name, each in config.listeners.items()]
+    listeners = [UpdateMetadataEndpoint(each.port, each.host, name) for name, each in _advertised(config).items()]
     return UpdateMetadataBroker(id=node_id, endpoints=listeners, rack=config.get(RACK) or None)

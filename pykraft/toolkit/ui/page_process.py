@@ -229,17 +229,21 @@ async def run_with_pages(
     lock = threading.Lock()  # The controllers of a quorum start in their own threads.
     process: subprocess.Popen[bytes] | None = None
 
+    def start_page() -> None:
+        nonlocal process
+        with lock:
+            process = process or start_page_process(place, name, journal, controllers, clients)
+
     def report(event: str, **fields: object) -> None:
         if event == "ready":
+            start_page()  # In ZooKeeper mode, no controller has started yet.
             fields["ui"] = place.link
             log.info("%s shows the cluster and the requests", place.link)
         emit(event, **fields)
 
     def on_start(node: Node) -> None:
-        nonlocal process
-        with lock:
-            controllers[node.services.config.node_id] = query_runner(node)
-            process = process or start_page_process(place, name, journal, controllers, clients)
+        controllers[node.services.config.node_id] = query_runner(node)
+        start_page()
 
     try:
         await run(report, on_start)

@@ -1,4 +1,4 @@
-"""Serves the in-memory ZooKeeper to network clients, on loopback and in a thread of its own."""
+"""Serves the in-memory ZooKeeper to network clients, in a thread of its own."""
 
 import logging
 import math
@@ -13,6 +13,7 @@ import trio
 
 from pykraft.common import real_time
 from pykraft.common.accept import serve_connections
+from pykraft.common.address import HostPort
 from pykraft.common.node_thread import NodeThread
 from pykraft.common.ports import HeldPort, open_listeners, unused_port
 from pykraft.zookeeper.fake.sessions import Connection, Sessions
@@ -47,14 +48,16 @@ class Listener:
         lock: threading.RLock,
         new_id: Callable[[], int],
         is_running: Callable[[], bool],
+        host: str = HOST,
+        port: int = 0,
     ) -> None:
         self._tree, self._lock, self._is_running = tree, threading.Condition(lock), is_running
         self._is_wanted = self._is_closed = False
         self._change: Future[None] | None = None
         self._sessions, self._connections = Sessions(tree, new_id), 0
         self._received = self._sent = 0
-        self._held = HeldPort(HOST, unused_port(HOST))
-        self.address = f"{HOST}:{self._held.port}"
+        self._host, self._held = host, HeldPort(host, port or unused_port(host))
+        self.address = str(HostPort(host, self._held.port))
         self._wishes, wishes = trio.open_memory_channel[tuple[bool, Future[None]]](math.inf)
         self._scope, started = trio.CancelScope(), Future[trio.lowlevel.TrioToken]()
         self._thread = NodeThread("zookeeper", partial(trio.run, self._run, started, wishes))
@@ -119,7 +122,7 @@ class Listener:
         async for is_wanted, done in wishes:
             try:
                 if is_wanted:
-                    listeners = await open_listeners(HOST, self._held.port)
+                    listeners = await open_listeners(self._host, self._held.port)
                     async with trio.open_nursery() as nursery:
                         nursery.start_soon(serve_connections, self._serve, listeners)
                         while is_wanted:

@@ -109,6 +109,8 @@ class FakeZooKeeper:
     now_ms: Callable[[], int] = real_time.time_ms
     latency_s: float = 0.0
     faults: list[Fault] = field(default_factory=list)
+    host: str = field(default="127.0.0.1", init=False, repr=False)
+    port: int = field(default=0, init=False, repr=False)
     tree: Tree = field(init=False)
     running: bool = field(default=True, init=False)
     lock: threading.RLock = field(default_factory=threading.RLock, init=False, repr=False)
@@ -123,11 +125,13 @@ class FakeZooKeeper:
 
     @property
     def address(self) -> str:
-        """The connect string for any ZooKeeper client. Its first use opens a port on loopback."""
+        """The connect string for any ZooKeeper client. Its first use opens `port`, or a free one, on `host`."""
         with self.lock:
             if not self._may_listen:
                 raise NotConnectedError("this ZooKeeper has no address any more, since its cluster has ended")
-            self._listener = self._listener or Listener(self.tree, self.lock, self.new_session_id, lambda: self.running)
+            self._listener = self._listener or Listener(
+                self.tree, self.lock, self.new_session_id, lambda: self.running, self.host, self.port
+            )
             (listener := self._listener).update_port()
             return listener.address
 
