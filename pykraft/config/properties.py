@@ -56,7 +56,11 @@ class Properties(MutableMapping[str, str]):
     @classmethod
     def read(cls, path: Path, codec: str = LATIN_1) -> Self:
         """Read a file. Unlike Java, skip a byte-order mark and decode UTF-16. Raises ConfigError, UserFileError."""
-        saved = read_bytes(path, PROPERTIES_BYTES_MAX)
+        return cls.of_bytes(read_bytes(path, PROPERTIES_BYTES_MAX), path, codec)
+
+    @classmethod
+    def of_bytes(cls, saved: bytes, path: Path, codec: str = LATIN_1) -> Self:
+        """Like `read`, for the content that the file at `path` has."""
         return cls(decode(saved, path, codec), path, saved)
 
     def __str__(self) -> str:

@@ -7,16 +7,22 @@ server.properties, so they carry no format version. Any other content needs a ne
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final
 
 from pykraft.common.path_checks import exists, is_file
-from pykraft.common.user_files import UserFileError
+from pykraft.common.user_files import UserFileError, read_bytes
 from pykraft.config.errors import ConfigError
-from pykraft.config.properties import LATIN_1, Properties
+from pykraft.config.properties import LATIN_1, PROPERTIES_BYTES_MAX, Properties
 from pykraft.core.log.files import replace_file
-from pykraft.toolkit.migration.orchestrator.plans.node_properties import BEFORE_MIGRATION, Kind, Mode, NodeProperties
+from pykraft.toolkit.migration.orchestrator.plans.node_properties import (
+    BEFORE_MIGRATION,
+    FILES_KEPT_MAX,
+    Kind,
+    Mode,
+    NodeProperties,
+)
 from pykraft.toolkit.migration.orchestrator.plans.plan import PlanError
 
 DUE: Final = ".restart-due"
@@ -91,10 +97,13 @@ class NodeFile:
 def _read(path: Path) -> str:
     """Read a properties file as Latin-1 text. Raises PlanError if it is unreadable or wrongly encoded for Kafka."""
     try:
-        file = Properties.read(path)
-        problem = file.encoding_problem()
+        return _checked_text(read_bytes(path, PROPERTIES_BYTES_MAX), path)
     except (ConfigError, UserFileError) as error:
         raise PlanError(str(error)) from error
-    if problem is not None:
+
+
+@lru_cache(maxsize=FILES_KEPT_MAX)
+def _checked_text(saved: bytes, path: Path) -> str:
+    if (problem := Properties.of_bytes(saved, path).encoding_problem()) is not None:
         raise PlanError(f"{path} {problem}: save it as UTF-8 without a byte-order mark")
-    return bytes(file).decode(LATIN_1)
+    return saved.decode(LATIN_1)
