@@ -3,15 +3,17 @@
 import random
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from pykraft.broker.broker import SimulatedBroker, clients_of, running, server_of
 from pykraft.broker.controller_client.channel import REQUEST_TIMEOUT_S
 from pykraft.broker.metadata.followed_log import FollowedLog
+from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.descriptors import allow_descriptors
-from pykraft.common.polling import poll
+from pykraft.common.polling import poll, wait_cancellably
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.core.controller.authorizer import EVERYONE
 from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
@@ -118,11 +120,12 @@ class SimulatedBrokers:
     def wait_usable(self) -> None:
         """Wait a moment until each running broker lists all running brokers. A test's fault may prevent that."""
 
-        def is_usable() -> bool:
-            brokers = [each for each in self.all if each.running]
-            return all(each.live_brokers.issuperset(other.broker_id for other in brokers) for each in brokers)
+        def is_usable(broker: SimulatedBroker) -> bool:
+            return not broker.running or broker.live_brokers >= {each.broker_id for each in self.all if each.running}
 
-        poll(is_usable, METADATA_TIMEOUT_S)
+        deadline_s = real_time.monotonic() + METADATA_TIMEOUT_S
+        for broker in [*self.all]:
+            wait_cancellably(broker.changed, partial(is_usable, broker), deadline_s - real_time.monotonic())
 
     def wait_started(self, node_id: int, timeout_s: float) -> None:
         broker = self.all[node_id]
