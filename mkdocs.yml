@@ -154,6 +154,7 @@ nav:
       - conformance/rules/broker-requests.md
       - conformance/rules/broker-failures.md
       - conformance/rules/broker-zookeeper.md
+      - conformance/coverage.md
       - Conformance results: conformance/README.md
   - Changelog: CHANGELOG.md
   - Internals:

@@ -1,9 +1,9 @@
-"""Writes the supported APIs, features and settings into docs/reference/supported.md."""
+"""Writes the supported settings and the brokers' APIs into docs/reference/supported.md."""
 
 import ast
 import logging
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from itertools import groupby
 from logging.handlers import BufferingHandler
 from pathlib import Path
@@ -18,11 +18,9 @@ from pykraft.core.controller.configs.controller_config import SETTINGS, Controll
 from pykraft.core.controller.configs.group_definitions import group_config_definitions
 from pykraft.core.controller.configs.topic_definitions import topic_configs
 from pykraft.core.controller.known_keys import KNOWN
-from pykraft.core.controller.releases import RELEASES, Release
-from pykraft.protocol.api import ApiKey
+from pykraft.core.controller.releases import RELEASES
 from pykraft.protocol.api_tables import APIS
 from pykraft.security import support
-from pykraft.server.registry import handler
 from tools.generators import page_parts
 from tools.generators.page_parts import table
 
@@ -57,44 +55,6 @@ REFUSED_FOR_SECURITY: Final[Mapping[str, str]] = {
     **support.REFUSED,
 }
 """Maps a security setting to text that says when pykraft rejects it. Checked by tests/docs/test_supported.py."""
-
-
-def by_release(versions: Callable[[Release], tuple[int, int] | None]) -> str:
-    """Format the version range of each Kafka release, merging consecutive releases with the same range."""
-    parts = []
-    for found, group in groupby(RELEASES, versions):
-        first, *rest = group
-        if found is not None:
-            releases = f"{first}-{rest[-1]}" if rest else str(first)
-            parts.append(f"{releases}: **{'-'.join(map(str, dict.fromkeys(found)))}**")
-    return "; ".join(parts)
-
-
-def _note(key: ApiKey) -> str:
-    try:
-        found = handler(key)
-    except ModuleNotFoundError as error:
-        if error.name != f"pykraft.server.handlers.{key.name.lower()}":
-            raise
-        return "not served"  # A new API gets its message classes first, and then its handler.
-    return "not served" if found.handle.__module__.endswith(".not_handled") else "forwardable" * found.forwardable
-
-
-def apis() -> str:
-    def row(key: ApiKey) -> tuple[str, ...]:
-        return str(int(key)), APIS[key][0], by_release(lambda release: release.apis.get(key)), _note(key)
-
-    keys = sorted({key for release in RELEASES for key in release.apis})
-    return table("key | API | release: **versions** | notes", map(row, keys))
-
-
-def features() -> str:
-    def row(release: Release) -> tuple[str, ...]:
-        first, *_, last = release.metadata_versions
-        others = (f"`{each.name}` {each.min_version}-{each.max_version}" for each in release.features[1:])
-        return str(release), f"{first.text} … {last.text}", ", ".join(others)
-
-    return table("release | metadata.version | other features", map(row, RELEASES))
 
 
 def named_in_source() -> set[str]:
@@ -156,7 +116,7 @@ def broker_settings() -> str:
 
 
 def render(page: str) -> str:
-    """Return `page` with regenerated lists of APIs, features and settings.
+    """Return `page` with regenerated lists of settings and of the brokers' APIs.
 
     The controller's settings are grouped by how pykraft treats them, such as obeyed, refused or ignored.
     """
@@ -165,8 +125,6 @@ def render(page: str) -> str:
     refused = {**dict.fromkeys(always, "always"), **REFUSED_FOR_SECURITY}
     defaults = topic_and_group_defaults() - obeyed
     parts = {
-        "apis": apis(),
-        "features": features(),
         "broker apis": broker_apis(),
         "broker settings": broker_settings(),
         "obeyed": listed(obeyed),

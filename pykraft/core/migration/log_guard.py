@@ -33,7 +33,10 @@ refused log can lead with the same controller id and epoch as the last claim, so
 the offsets that the two znodes name. The command cannot fetch a deleted record or the log's first record, because the
 leader responds with a snapshot instead.
 
-docs/reference/limits.md lists the restored logs that this check cannot detect.
+The check cannot detect a log that has deleted the offset by which it would be identified, unless that log was refused
+before. Without a valid `/pykraft-claiming-log`, it can accept the log of an earlier attempt, or a backup from after the
+last write of `/migration`. A backup whose restarts have raised its epoch to ZooKeeper's then passes too, if
+`/controller` is gone or disagrees with `/migration`, if its host's clock is behind, or if `/migration` was rewritten.
 """
 
 from collections.abc import Sequence
