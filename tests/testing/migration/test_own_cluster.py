@@ -10,6 +10,7 @@ from pykraft.lab import jars
 from pykraft.lab.errors import LabError
 from pykraft.testing import FaultError, kafka_migration
 from pykraft.testing.controllers.handle import group_of
+from pykraft.toolkit.migration.progress.next_steps import into_kraft_mode, with_replaced_disks
 from pykraft.zookeeper.dump import ZnodeDump, tree_from_json, tree_to_json
 from tests.testing.migration.twins import TIMEOUT_S, reaches
 
@@ -30,6 +31,19 @@ def test_a_cluster_started_from_a_zookeeper_dump_has_its_metadata_but_not_its_ad
         assert [len(each) for each in (image.topics_by_name, image.acls, image.delegation_tokens)] == [4, 5, 1]
         assert "bob@EXAMPLE.COM" in {each.user for each in image.scram}
         assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+
+
+@pytest.mark.integration
+def test_a_broker_whose_disk_was_replaced_in_dual_write_restarts_first_so_that_no_partition_goes_offline():
+    with kafka_migration(simulated=True, like_kafka=False) as m:
+        m.advance("dual-write")
+        m.controller.create_topic("late", assignments=[[1, 2], [2, 1]])
+        m.broker(2).replace()
+        m.controller.wait(lambda image: with_replaced_disks(image) == {2}, timeout_s=TIMEOUT_S)
+        assert "brokers 2 and 1," in "".join(m.controller.read(lambda image: into_kraft_mode(image, [1, 2])))
+        before = m.controller.mark()
+        m.advance("kraft-brokers")
+        assert m.controller.wait_event("broker_registered", since=before)["broker_id"] == 2
 
 
 @pytest.mark.sample("kraft-brokers-*")

@@ -72,6 +72,7 @@ from pykraft.toolkit.migration.orchestrator.plans.plan import Plan, PlanError
 from pykraft.toolkit.migration.preflight.tree import check_zookeeper
 from pykraft.toolkit.migration.progress import zk_survey as survey
 from pykraft.toolkit.migration.progress.hazards import UNCHECKED_ID, WHEN_DISCARDING_LOGS
+from pykraft.toolkit.migration.progress.next_steps import with_replaced_disks
 from pykraft.toolkit.migration.progress.slow_reads import SlowRead
 from pykraft.toolkit.migration.progress.status import StatusFacts, has_taken_over
 from pykraft.toolkit.migration.progress.status_facts import BROKER_TIMEOUT_S, status_facts, with_hazards
@@ -427,6 +428,7 @@ class PlannedCluster:
             under_replicated=under_replicated,
             without_spare=partitions.without_spare_replica(self.partitions, self.acceptances),
             needed_brokers=partitions.needed_brokers(self.partitions),
+            with_replaced_disks=() if status is None else with_replaced_disks(status.image),
             blockers=blockers,
             warnings=[*self.warnings, *warnings],
             reversible_until=real_time.utc_text("%Y-%m-%d %H:%M UTC", end_s) if left_s else None,

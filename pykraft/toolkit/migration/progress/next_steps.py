@@ -71,12 +71,31 @@ def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: It
     )
 
 
-def into_kraft_mode(brokers: Sequence[int]) -> Steps:
+def with_replaced_disks(image: MetadataImage) -> set[int]:
+    """Return the ZooKeeper-mode brokers that have an in-sync replica in a directory that they have not registered.
+
+    Such a broker reports the directories of its new disk only in KRaft mode, and until then the controller does not
+    elect it. So it has to restart before the brokers that it would take over from.
+    Source: ReplicationControlManager.LeaderAcceptor (3.9).
+    """
+    brokers = {each.id: each for each in image.brokers.values() if each.is_migrating_zk_broker and each.directories}
+    return {
+        id_
+        for topic in (image.topics_by_name.values() if brokers else ())
+        for partition in topic.partitions.values()
+        for id_, directory in zip(partition.replicas, partition.directories, strict=False)
+        if id_ in brokers and id_ in partition.isr and not brokers[id_].has_online_directory(directory)
+    }
+
+
+def into_kraft_mode(image: MetadataImage, brokers: Iterable[int]) -> Steps:
     """Return the instructions to restart migration-mode brokers in KRaft mode."""
-    number = str(brokers[0]) if len(brokers) == 1 else "(its broker.id)"
+    first = with_replaced_disks(image)
+    ids = sorted(brokers, key=lambda id_: (id_ not in first, id_))
+    number = str(ids[0]) if len(ids) == 1 else "(its broker.id)"
     return (
         _PROVE_DUAL_WRITE,
-        f"change the server.properties of {_rolling_restart(brokers)}:",
+        f"change the server.properties of {_rolling_restart(ids)}:",
         "  process.roles=broker",
         f"  node.id={number}",
         "  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer (if it has an authorizer)",

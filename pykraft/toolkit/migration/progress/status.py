@@ -886,7 +886,7 @@ def _modes_of_brokers(facts: StatusFacts) -> _Result:
         )
     if zk or not kraft:
         detail = f"{_named(zk)} in ZooKeeper mode, {_named(kraft)} in KRaft mode"
-        return _waiting(detail, next_steps.into_kraft_mode(zk) if zk else ())
+        return _waiting(detail, next_steps.into_kraft_mode(facts.image, zk) if zk else ())
     return _done(f"{_named(kraft)} in KRaft mode, none in ZooKeeper mode")
 
 

@@ -4,7 +4,7 @@ A phase is a rolling restart that brings all nodes of one kind into one mode. Th
 the cluster, so an interrupted run resumes where the cluster is. Source: docs/ops.html (kraft_zk_migration).
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -180,17 +180,21 @@ def discards_log(phase: str, mode: Mode) -> bool:
     return (phase, mode) == (DISCARD_LOG.name, DISCARD_LOG.mode)
 
 
-def changes_ahead(
-    nodes: Sequence[NodeState], phases: Sequence[Phase], leaders: Collection[int] = (), unchecked: Collection[int] = ()
-) -> Iterator[tuple[Phase, NodeState]]:
-    """Yield every node change up to the end of `phases`, in order, with the state of the node before the change. In
-    each phase, nodes that are down come first and `leaders` last. The `unchecked` brokers also get DISCARD_LOG."""
-    order = sorted(nodes, key=lambda node: (node.runs, node.node_id in leaders, node.node_id))
+def changes_ahead(state: ClusterState, phases: Sequence[Phase]) -> Iterator[tuple[Phase, NodeState]]:
+    """Yield every node change up to the end of `phases`, in order, with the state of the node before the change.
+
+    In each phase, nodes that are down come first, then brokers with replaced disks, and leaders last. The unchecked
+    brokers also get DISCARD_LOG.
+    """
+    first, last = state.with_replaced_disks, state.leaders
+    order = sorted(
+        state.nodes, key=lambda node: (node.runs, node.node_id not in first, node.node_id in last, node.node_id)
+    )
     now = {node.node_id: node for node in order}
     for phase in phases:
         for node in list(now.values()):
             if node.kind is phase.kind and (node.mode > phase.mode if phases is ROLLBACK else node.mode < phase.mode):
-                if phase is BROKERS_TO_KRAFT and node.node_id in unchecked:
+                if phase is BROKERS_TO_KRAFT and node.node_id in state.unchecked_brokers:
                     yield DISCARD_LOG, node
                 yield phase, node
                 now[node.node_id] = msgspec.structs.replace(node, mode=phase.mode)
@@ -199,10 +203,14 @@ def changes_ahead(
 def changes_left(state: ClusterState, phases: Sequence[Phase]) -> list[tuple[Phase, NodeState]]:
     """Return the remaining node restarts and stops in order, starting with an unfinished one, if any."""
     if (unfinished := _unfinished_change(state, phases)) is None:
-        return list(changes_ahead(state.nodes, phases, state.leaders, state.unchecked_brokers))
+        return list(changes_ahead(state, phases))
     phase, node = unfinished
     nodes = [msgspec.structs.replace(each, mode=phase.mode) if each is node else each for each in state.nodes]
-    return [unfinished, *changes_ahead(nodes, phases, state.leaders, {*state.unchecked_brokers} - {node.node_id})]
+    unchecked = {*state.unchecked_brokers} - {node.node_id}
+    return [
+        unfinished,
+        *changes_ahead(msgspec.structs.replace(state, nodes=nodes, unchecked_brokers=unchecked), phases),
+    ]
 
 
 def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
@@ -366,7 +374,7 @@ def _with_advice(state: ClusterState, step: Step) -> Step:
 
 
 def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
-    ahead = next(changes_ahead(state.nodes, phases, state.leaders, state.unchecked_brokers), None)
+    ahead = next(changes_ahead(state, phases), None)
     for phase in phases:
         if phase is BROKERS_TO_KRAFT and (step := _further_restart(state, phases)) is not None:
             return step
@@ -413,7 +421,7 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
         reasons = stop_problems(state, node, phase.mode)
     # Do not begin if partitions without a spare replica would block a later broker's restart.
     if phases is not ROLLBACK and not state.under_replicated:
-        brokers = [each.node_id for _, each in changes_ahead(state.nodes, phases) if each.kind is Kind.BROKER]
+        brokers = [each.node_id for _, each in changes_ahead(state, phases) if each.kind is Kind.BROKER]
         reasons = reasons or spare_replica_problems(state, brokers)
     if phases is ROLLBACK and not (node.is_due or node.is_starting):
         reasons += missing_problems(state)
