@@ -5,8 +5,8 @@
 1. Plan. A class in `faults` is the only definition of a fault by name. A `schedule` times the faults; `seeded` draws
    one at random, and `recorded` derives one from a metadata log.
 2. Record. `recorder` writes each completed request and the leaders' logs into the `ledger`. With the application's
-   input and output, that makes the run's `history`. After the healing, `catch_up` and `service` decide who has caught
-   up, who needs further input, and who has stalled.
+   input and output, that makes the run's `history`. `stages` follows a migration. After the healing,
+   `catch_up` and `service` decide who has caught up, who needs further input, and who has stalled.
 3. Judge. `verdict` collects `evidence` of harm, and doubts. `topic_writes` compares what producers have sent with what
    the partitions hold, `repetitions` recognizes retries, and `traces` explains why an input is missing from the output
    or repeated there.

@@ -11,6 +11,7 @@ from pykraft.chaos.evidence import Evidence
 from pykraft.chaos.harms import NEW_ASSIGNMENT, Harm
 from pykraft.chaos.markers import transaction_of
 from pykraft.chaos.ranges import Ranges
+from pykraft.chaos.stages import Wait
 from pykraft.core.image.model import TopicPartition
 from pykraft.core.log.batch import BatchHeader
 from pykraft.protocol.errors import ErrorCode
@@ -407,15 +408,22 @@ class Consumers:
                     )
             yield from (each for each in best.values() if max(each.offset, bounds.start) < each.wanted)
 
-    def sample(self, current: Mapping[PartitionName, Bounds], since_s: float, now_s: float) -> None:
-        """Update `longest_stall_s`, the longest time that a consumer made no progress while records were available."""
+    def sample(self, current: Mapping[PartitionName, Bounds], since_s: float, now_s: float) -> Wait:
+        """Update `longest_stall_s`, the longest time that a consumer made no progress while records were available.
+
+        Returns the longest such wait that lasts now.
+        """
         before, self._behind_since_s = self._behind_since_s, {}
+        longest = Wait()
         for consumer in self.behind(current, since_s):
             if consumer.may_be_done:
                 continue
             key = consumer.name, consumer.group
             self._behind_since_s[key] = max(before.get(key, now_s), consumer.moved_s)
-            self.longest_stall_s = max(self.longest_stall_s, now_s - self._behind_since_s[key])
+            if (waited_s := now_s - self._behind_since_s[key]) > longest.seconds:
+                longest = Wait(waited_s, consumer.client)
+        self.longest_stall_s = max(self.longest_stall_s, longest.seconds)
+        return longest
 
 
 def stalled(behind: Behind, start_offset: int) -> Evidence:

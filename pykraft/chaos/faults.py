@@ -38,6 +38,9 @@ TEXT_OPTIONS: Final = ("topic", "group", "release", "rack", "transactional_id")
 
 Seconds = Annotated[float, Meta(ge=0, le=SECONDS_MAX)]
 Number = Annotated[int, Meta(ge=0, le=2**31 - 1)]
+Stage = Literal["quorum", "dual-write", "kraft-brokers", "finalized"]
+FIRST_STAGE: Final = "zookeeper"
+"""The name under which reports show the time before a migration."""
 Aim = Number | Literal["leader", "follower", "coordinator", "all", "transaction_coordinator"]
 
 
@@ -569,6 +572,47 @@ class RestartApplication(OfApplication, frozen=True, kw_only=True):
     signal: Annotated[Literal["SIGKILL", "SIGTERM"], _about("SIGKILL or SIGTERM")] = "SIGKILL"
 
 
+class OfMigration(Fault, frozen=True, kw_only=True):
+    """The base of steps that move a chaos run's cluster from ZooKeeper mode towards KRaft, or back."""
+
+    harms = LOST_LEADERS | Harm.MOVES_PARTITIONS
+
+    @property
+    def goal(self) -> str:
+        """The name of the stage that the step leads to."""
+        return self.name
+
+
+class Advance(OfMigration, frozen=True, kw_only=True):
+    """The cluster migrates until the end of a stage, with the rolling restarts of `pykraft migration run`."""
+
+    sentence = "the migration advances to the stage {stage}"
+    stage: Annotated[Stage, _about("quorum, dual-write, kraft-brokers or finalized")]
+
+    @property
+    def goal(self) -> str:
+        return self.stage
+
+
+class Rollback(OfMigration, frozen=True):
+    """The cluster returns to ZooKeeper mode, as with `pykraft migration rollback`."""
+
+    sentence = "the migration is rolled back"
+
+
+AT_THE_KRAFT_CONTROLLER: Final = (
+    AlterConfigs,
+    CreatePartitions,
+    CreateTopic,
+    DeleteTopic,
+    ElectLeaders,
+    MoveCoordinator,
+    MoveLeader,
+    Reassign,
+    RecreateTopic,
+)
+"""The faults that a migration has only from dual write on."""
+
 _RULE_ACTIONS: Final = {
     "delay_s": "wait for {} s",
     "hold": "are held",
@@ -628,7 +672,7 @@ FAULTS: Final[Mapping[str, type[Fault]]] = frozendict({
     )
 })  # fmt: skip
 STEPS: Final[Mapping[str, type[Fault]]] = frozendict(
-    {**FAULTS, **{kind.name: kind for kind in (On, RestartApplication, PauseApplication)}}
+    {**FAULTS, **{kind.name: kind for kind in (On, RestartApplication, PauseApplication, Advance, Rollback)}}
 )
 """The fault classes that a step of a schedule can use, by name."""
 
@@ -669,6 +713,8 @@ def fault_named(name: object, options: Mapping[str, object]) -> Fault:
     for key, field in fields.items():
         if field.required and key not in options:
             raise FaultError(f"{name} needs {key}: {option_meanings(kind)[key]}")
+    if kind is Advance and options["stage"] not in get_args(Stage):
+        raise unknown("stage of a migration", options["stage"], get_args(Stage))
     return kind(**{key: converted(key, value, fields[key].type) for key, value in options.items()})
 
 

@@ -9,11 +9,14 @@ import msgspec
 from pykraft.chaos.causes import Cause, cause_of
 from pykraft.chaos.evidence import KINDS, PRODUCER_APIS, Evidence, Kind
 from pykraft.chaos.ranges import Ranges
+from pykraft.chaos.stages import StageLog
 from pykraft.common.wording import counted, inflected
 
 RANGES_SHOWN_MAX: Final = 4
 TOKENS_SHOWN_MAX: Final = 3
 RANGES_KEPT_MAX: Final = 1_000
+_ROUNDING_S: Final = 0.001
+"""The time of a fault is rounded down to milliseconds, and could otherwise lie before the stage that it begins."""
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,6 +30,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     `fault` and `fault_number` identify the most likely cause. `advice` is the setting or practice that prevents the
     problem. Where the requests do not show a cause, `context` lists nearby events as (time, description): restarts and
     rebalances for missing records, or the preceding faults for a crash.
+
+    In a migration, `stage` is the stage in which the problem began, and `step` is its latest restart of a node.
     """
 
     kind: Kind
@@ -44,9 +49,13 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     at_s: float = 0.0
     tokens: list[str] = []
     context: list[tuple[float, str]] = []
+    stage: str | None = None
+    step: str | None = None
 
 
-def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: float) -> list[Finding]:
+def findings_of(
+    evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: float, stages: StageLog
+) -> list[Finding]:
     """Group the evidence into one finding per client, partition, symptom and causing fault.
 
     The findings are sorted by the severity of their kind, and then by their number of records, highest first.
@@ -59,7 +68,8 @@ def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: 
         cause = causes[event]
         groups[item.kind, item.what, item.client, item.group, item.topic, item.partition, cause].append(item)
     found = [
-        _finding(each, causes[each[0]._replace(start=-1, records=0, token=None)], begun_s) for each in groups.values()
+        _finding(each, causes[each[0]._replace(start=-1, records=0, token=None)], begun_s, stages)
+        for each in groups.values()
     ]
     return sorted(found, key=lambda each: (KINDS.index(each.kind), -each.records, each.at_s))
 
@@ -101,6 +111,11 @@ def context_lines(context: Iterable[tuple[float, str]]) -> list[str]:
     return [f"at {_first_few(own)}, {description}" for description, own in times.items()]
 
 
+def stage_text(stage: str, step: str | None) -> str:
+    """Return the words with which a report places a finding in a migration."""
+    return stage if step is None else f"{stage}, at or after the step: {step}"
+
+
 def _listed(introduction: str, names: Collection[str]) -> str:
     return introduction + _first_few(sorted(names)) if names else ""
 
@@ -109,7 +124,7 @@ def _first_few(items: Sequence[str]) -> str:
     return ", ".join([*items[:RANGES_SHOWN_MAX], "…"] if len(items) > RANGES_SHOWN_MAX else items)
 
 
-def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> Finding:
+def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float, stages: StageLog) -> Finding:
     first, offsets, count = min(group, key=lambda each: each.from_s), Ranges(), sum(each.records for each in group)
     for each in group:
         if each.start >= 0:
@@ -131,6 +146,11 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
     tokens = sorted(evidence.token for evidence in group if evidence.token)[:TOKENS_SHOWN_MAX]
     if tokens:
         parts.append(f"tokens: {', '.join(tokens)}")
+    time_s = first.from_s if cause is None else max(first.from_s, cause.began_ms / 1000 + _ROUNDING_S)
+    stage = stages.at(time_s)
+    step = None if stage is None else stage.step_at(time_s)
+    if stage is not None:
+        parts.append(f"stage: {stage_text(stage.name, step)}")
     if cause is not None:
         parts.append(f"cause: at {cause.began_ms / 1000 - begun_s:.1f} s, {cause.description}")
     context = sorted({(round(time_s - begun_s, 1), event) for evidence in group for time_s, event in evidence.context})
@@ -152,4 +172,6 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
         at_s=round(first.from_s - begun_s, 1),
         tokens=tokens,
         context=context,
+        stage=None if stage is None else stage.name,
+        step=step,
     )

@@ -1,6 +1,7 @@
 """The data from which the verdict on a chaos run is computed. It can be pickled, but its format is internal."""
 
 from collections import Counter
+from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 
@@ -30,6 +31,11 @@ class History:
     """The numbers of the faults that the schedule injected; None if the schedule was empty on purpose."""
     unmet_rules: list[str] = field(default_factory=list)
     """The descriptions of the rules, of the fault plan or the schedule, that never fired, and are not optional."""
+    planned_stages: Sequence[str] = ()
+    """The stages of a migration that the schedule leads to. The ledger has those that the run has begun."""
+    migration_failure: str | None = None
+    spared: Sequence[str] = ()
+    """The known problems of Kafka's controller that pykraft's has avoided, unless the user has accepted that."""
     is_complete: bool = False
     exited_s: float | None = None
     """The time at which the application exited by itself, if it did. If it failed, `crash` says how."""

@@ -11,6 +11,7 @@ from pykraft.chaos.consumers import Bounds, Consumers, PartitionName
 from pykraft.chaos.evidence import Doubt, Evidence
 from pykraft.chaos.markers import Contents
 from pykraft.chaos.producers import Producers
+from pykraft.chaos.stages import StageLog
 from pykraft.chaos.topic_writes import TopicWrites
 from pykraft.chaos.transactions import Transactions
 from pykraft.chaos.writes import PartitionWrites
@@ -50,6 +51,7 @@ class Ledger:
         self.producers = Producers()
         self.consumers = Consumers()
         self.transactions = Transactions()
+        self.stages = StageLog()
         self.writes: dict[TopicPartition, PartitionWrites] = {}
         self.bounds: dict[TopicPartition, Bounds] = {}
         """The last known log start, high watermark and last stable offset of each partition that clients have used."""

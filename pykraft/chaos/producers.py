@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 from pykraft.chaos import remedies
 from pykraft.chaos.evidence import Doubt, Evidence
 from pykraft.chaos.harms import Harm
+from pykraft.chaos.stages import Wait
 from pykraft.chaos.writes import Attempt
 
 FAILURES_MIN: Final = 3
@@ -131,10 +132,15 @@ class Producers:
         self._producers[key].peer = peer
         return self._producers[key]
 
-    def add(self, topic: str, partition: int, attempt: Attempt) -> None:
-        """Record the outcome of one batch in a Produce request."""
+    def add(self, topic: str, partition: int, attempt: Attempt) -> Wait:
+        """Record the outcome of one batch in a Produce request, and return how long its success was awaited.
+
+        That is the age of its first record, but at most the time since the partition's last success, because an
+        application may give records an older timestamp.
+        """
+        wait = Wait()
         if attempt.was_abandoned or attempt.error in _OWN_ERRORS:
-            return
+            return wait
         self.clients.add(attempt.client)
         producer = self._producer(attempt, attempt.sequence.producer_id, attempt.peer)
         progress = producer.partitions.setdefault((topic, partition), _Progress([]))
@@ -147,12 +153,14 @@ class Producers:
             self.longest_pause_s = max(self.longest_pause_s, pause_s)
             progress.longest_pause_s = max(progress.longest_pause_s, pause_s)
             producer.longest_wait_s = max(producer.longest_wait_s, attempt.ended_s - attempt.made_s(0))
+            wait = Wait(min(pause_s, attempt.ended_s - attempt.made_s(0)), attempt.client)
             progress.success, progress.failures, progress.successes = attempt, [], progress.successes + 1
             if producer.failed_steps and producer.failed_steps[-1].arrived_s < attempt.arrived_s:
                 producer.failed_steps = []
         elif progress.success is None or progress.success.arrived_s < attempt.arrived_s:
             progress.failures.append(attempt)
             del progress.failures[1:-FAILURES_MIN]
+        return wait
 
     def on_step(self, step: ProducerRequest, peer: str) -> None:
         """Record the outcome of a producer's request other than Produce."""

@@ -19,6 +19,7 @@ from pykraft.chaos.producers import ProducerRequest
 from pykraft.chaos.ranges import Ranges
 from pykraft.chaos.redeliveries import Redeliveries
 from pykraft.chaos.signal_trap import Moment
+from pykraft.chaos.stages import Work
 from pykraft.chaos.starts import Starts
 from pykraft.chaos.writes import Attempt, BatchSequence, PartitionWrites
 from pykraft.common import real_time
@@ -254,12 +255,14 @@ class Recorder:
             self.ledger.failed[int(attempt.ended_s)] += 1
         if attempt.incarnation < len(self.ledger.restarts):
             return
-        self.ledger.producers.add(writes.topic, writes.partition, attempt)
+        self.ledger.stages.on_wait(self.ledger.producers.add(writes.topic, writes.partition, attempt))
         if attempt.error is None:
             if attempt.producer_id is not None and (name := attempt.transactional_id) is not None:
                 self.ledger.transactions.on_records(
                     name, attempt.client, attempt.arrived_s, writes.topic, key, attempt.base_offset
                 )
+            else:
+                self.ledger.stages.on_work(Work.WRITING, attempt.arrived_s)
             if not self.expects_consumer:
                 self.ledger.on_return(attempt.ended_s)
             self.on_work(Moment.WRITTEN, writes.topic)
@@ -305,6 +308,7 @@ class Recorder:
             if result is not None and self._is_current(exchange):
                 self.ledger.on_return(now_s)
                 if fetched.sent:
+                    self.ledger.stages.on_work(Work.READING, now_s)
                     self.on_work(Moment.FETCHED, named[0])
         self.ledger.delivered[int(now_s)] += self.ledger.consumers.records_sent - before
 
@@ -440,6 +444,7 @@ class Recorder:
             return
         offsets = self.ledger.transactions.on_end(request.transactional_id, self.now_s())
         if request.committed:
+            self.ledger.stages.on_work(Work.WRITING, self._epoch_s + exchange.arrived_s)
             for place, offset in offsets.items():
                 self._commit(client, *place, offset)
 

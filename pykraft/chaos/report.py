@@ -9,7 +9,7 @@ import msgspec
 
 from pykraft.chaos.checks import Check
 from pykraft.chaos.evidence import KINDS, Kind
-from pykraft.chaos.findings import Finding, context_lines, merged
+from pykraft.chaos.findings import Finding, context_lines, merged, stage_text
 from pykraft.common.junit import clean, document
 from pykraft.common.wording import and_more, counted
 
@@ -61,6 +61,22 @@ class FaultRow(msgspec.Struct, frozen=True):
     took_effect: bool = True
 
 
+class StageRow(msgspec.Struct, frozen=True):
+    """A stage of a run's migration: `zookeeper` for the time before it, the goal of an `advance`, or `rollback`.
+
+    `at_s` is when its first step began, and `reached_s` when its last one ended, or None if it did not. Both count from
+    the schedule's start. `has_worked` says whether the application has written or fetched a record since then.
+    `longest_wait_s` is the longest time for which a client, `waiting_client`, could not write or fetch a record.
+    """
+
+    name: str
+    at_s: float
+    reached_s: float | None
+    has_worked: bool
+    longest_wait_s: float
+    waiting_client: str | None
+
+
 class Figures(msgspec.Struct, frozen=True):
     """Statistics about the clients in a chaos run.
 
@@ -100,7 +116,7 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
     client produced or consumed.
 
     `schedule` is the fault schedule's name, and `seed` is its seed, if any. `schedule_file` is the path of the saved
-    schedule, with which the run can be repeated.
+    schedule, with which the run can be repeated. `stages` has the stages of the run's migration, if it had one.
     """
 
     findings: list[Finding]
@@ -117,6 +133,7 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
     notes: list[str]
     checks: list[Check] = []
     no_verdict: str | None = None
+    stages: list[StageRow] = []
 
     def __str__(self) -> str:
         return "\n".join("".join(text for text, _ in line) for line in report_lines(self))
@@ -190,6 +207,17 @@ def figure_lines(figures: Figures) -> list[str]:
     return lines
 
 
+def stage_lines(stages: Sequence[StageRow]) -> list[str]:
+    """Return a line for each stage of a migration, with the longest wait of a client."""
+    lines = []
+    for each in stages:
+        client = f" ({each.waiting_client!r})" if each.waiting_client is not None else ""
+        lack = "; not reached" if each.reached_s is None else "" if each.has_worked else "; no work was done"
+        stage = f"Stage {each.name}, from {each.at_s:.1f} s:"
+        lines.append(f"{stage:<34}clients waited up to {each.longest_wait_s:.1f} s{client}{lack}.")
+    return lines
+
+
 def report_lines(report: ChaosReport) -> Iterator[Line]:
     """Yield the text of a report."""
     yield [(headline(report), tone(report))]
@@ -203,6 +231,8 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
         for finding in found[:SHOWN_OF_A_KIND_MAX]:
             yield []
             yield [(f"{kind:<11}", "bad"), (finding.what, "")]
+            if finding.stage is not None:
+                yield [("  stage    ", "quiet"), (stage_text(finding.stage, finding.step), "")]
             if (fault := times.get(finding.fault_number or 0)) is not None:
                 yield [("  cause    ", "quiet"), (f"at {fault.at_s:.1f} s, {fault.description}", "")]
             for line in context_lines(event for event in finding.context if event[1] != finding.fault):
@@ -223,7 +253,7 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
         yield [(f"Allowed: {count} {kind}.", "warn")]
     yield from ([(each, "warn")] for each in report.notes)
     if report.was_used:
-        yield from ([(each, "")] for each in figure_lines(report.figures))
+        yield from ([(each, "")] for each in (*stage_lines(report.stages), *figure_lines(report.figures)))
         yield from ([(each, "quiet")] for each in blind_spots(report))
     if report.findings and report.schedule_file:
         yield [("A schedule repeats the faults but not the application's timing, so try several runs.", "")]

@@ -4,11 +4,11 @@ import json
 import math
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, get_args
 
-from pykraft.chaos.faults import Fault, RestartApplication, Seconds, converted, fault_named
+from pykraft.chaos.faults import Advance, Fault, OfMigration, RestartApplication, Seconds, Stage, converted, fault_named
 from pykraft.common.documents import read_toml
 from pykraft.common.formats import check_format_version
 from pykraft.common.path_checks import exists
@@ -68,9 +68,21 @@ class Schedule(NamedTuple):
         """Whether any fault restarts a broker on another port, so that clients need a stable bootstrap address."""
         return any(getattr(each, "port", None) is not None for each in self.faults)
 
+    @property
+    def stages(self) -> list[str]:
+        """The stages of a migration that the steps lead to. With any, a run begins in ZooKeeper mode."""
+        return [each.goal for each in self.faults if isinstance(each, OfMigration)]
+
     def lasting(self, duration_s: float) -> Schedule:
-        """Return the schedule with another duration, without the steps that begin after it."""
+        """Return the schedule with another duration, without the steps that begin after it.
+
+        Raises FaultError if that would cut a migration short.
+        """
         steps = tuple(each for each in self.steps if each.at_s <= duration_s)
+        if cut := [each.at_s for each in self.steps[len(steps) :] if isinstance(each.fault, OfMigration)]:
+            raise FaultError(
+                f"a duration of {duration_s:g} s ends {self.name} before its migration: give at least {cut[-1]:g} s"
+            )
         return self._replace(duration_s=duration_s, steps=steps, was_cut=steps != self.steps)
 
     def with_restarts(self, count: int) -> Schedule:
@@ -106,6 +118,28 @@ class Schedule(NamedTuple):
             more = {} if other is None else {"with_transactions": _table(other)}
             tables.append("[[step]]\n" + _lines({"at_s": at_s, **_table(fault), **more}))
         return "\n".join(tables)
+
+
+def stage_by_stage(steps: Iterable[Step]) -> Iterator[Step]:
+    """Yield the steps, with an `advance` for each stage that one of them passes. Raises FaultError."""
+    stages: tuple[Stage, ...] = get_args(Stage)
+    reached = 0
+    for step in steps:
+        where = f"the step {step.fault.name} at {step.at_s:g} s"
+        if not any(isinstance(each, OfMigration) for each in step.faults):
+            yield step
+        elif step.with_transactions is not None:
+            raise FaultError(f"{where}: a migration does not depend on the application, so leave out with_transactions")
+        elif isinstance(step.fault, Advance):
+            if not (ahead := stages[reached : stages.index(step.fault.stage) + 1]):
+                raise FaultError(f"{where} comes after the stage {stages[reached - 1]}: give a later stage")
+            yield from (Step(step.at_s, Advance(stage=each)) for each in ahead)
+            reached += len(ahead)
+        elif 0 < reached < len(stages):
+            yield step
+            reached = 0
+        else:
+            raise FaultError(f"{where} needs a migration that has begun and is not finalized: move it, or remove it")
 
 
 def shipped_names() -> list[str]:
@@ -144,7 +178,7 @@ def _schedule(name: str, document: Mapping[str, Any]) -> Schedule:
         raise FaultError(f"{len(tables)} steps: a schedule has at most {STEPS_MAX}")
     if not tables and "duration_s" not in document:
         raise FaultError("the schedule is empty: add a [[step]] with at_s and fault")
-    steps = sorted((_step(*each) for each in enumerate(tables, 1)), key=lambda each: each.at_s)
+    steps = [*stage_by_stage(sorted((_step(*each) for each in enumerate(tables, 1)), key=lambda each: each.at_s))]
     end_s = max((each.end_s for each in steps), default=0.0)
     duration_s = converted("duration_s", document.get("duration_s", end_s), Seconds)
     if steps and steps[-1].at_s > duration_s:

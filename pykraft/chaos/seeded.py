@@ -7,16 +7,18 @@ broker loses its records only if it is no longer in any ISR.
 
 Some steps have an alternative fault for applications that use transactions. The alternatives consume no random numbers,
 so they do not affect the schedule that a seed gives other applications.
+
+The stages of a migration begin between two outages, because their rolling restarts take down one broker themselves.
 """
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import cycle
 from random import Random
-from typing import Final
+from typing import Final, get_args
 
 from pykraft.chaos import faults as f
-from pykraft.chaos.schedule import STEPS_MAX, Schedule, Step
+from pykraft.chaos.schedule import STEPS_MAX, Schedule, Step, stage_by_stage
 from pykraft.faults.errors import FaultError
 
 DURATION_S: Final = 30.0
@@ -31,6 +33,10 @@ _LOST_REQUESTS_S: Final = 1.0
 _HITS_MIN: Final = 3
 _RARE_REQUEST_S: Final = 6.0
 """How long a fault rule waits for an infrequent request; longer than the default auto-commit interval."""
+_ROLLBACK_SHARE: Final = 1 / 3
+"""The share of the seeds whose migration is rolled back once, before it runs to its end."""
+_RECOVERY_S: Final = 0.8
+"""The time between the end of an outage and the next stage of a migration. The next outage is at least 1 s away."""
 
 type _Draw = Callable[[float], f.Fault]
 """A function that creates a fault, given its duration in seconds."""
@@ -46,8 +52,12 @@ def seeded_schedule(
     session_timeout_s: float = 3.0,
     recreate_topics: bool = False,
     instances: int = 1,
+    migrates: bool = False,
 ) -> Schedule:
-    """Generate a reproducible fault schedule from `seed` for a cluster with these nodes. Raises FaultError."""
+    """Generate a reproducible fault schedule from `seed` for a cluster with these nodes. Raises FaultError.
+
+    With `migrates`, the cluster begins in ZooKeeper mode, and the faults are mixed with the stages of a migration.
+    """
     if type(seed) is not int or seed < 0:
         raise FaultError(f"seed={seed!r}: give a whole number from 0")
     if not DURATION_S_MIN <= f.converted("duration", duration_s, float) <= DURATION_S_MAX:
@@ -59,15 +69,19 @@ def seeded_schedule(
         (_minor_faults(random, ids, controllers), list[_Draw | None]([None]), (1.0, 3.0), (0.5, 2.0)),
         (_lost_responses(random), _lost_transaction_responses(), (1.0, 2.5), (1.5, 4.0)),
     ]
-    steps = [step for track in tracks for step in _track(random, duration_s, *track)]
+    outages, *others = ([*_track(random, duration_s, *track)] for track in tracks)
+    steps = [step for track in (outages, *others) for step in track]
     if recreate_topics:
         steps.append(Step(round(random.uniform(0.2, 0.6) * duration_s, 1), f.RecreateTopic(for_s=1.0)))
     steps += _rebalances(random, duration_s)
     steps += _lost_requests(random, duration_s)
     if instances > 1:
         steps.append(Step(round(random.uniform(0.7, 0.9) * duration_s, 1), f.PauseApplication()))
+    steps.sort(key=lambda each: each.at_s)
+    if migrates:
+        steps = _mixed(steps, _stages(random, outages, duration_s))
     description = f"Seed {seed}, for the brokers {', '.join(map(str, ids))}"
-    return Schedule(f"seed {seed}", description, float(duration_s), tuple(sorted(steps, key=lambda each: each.at_s)))
+    return Schedule(f"seed {seed}", description, float(duration_s), tuple(steps))
 
 
 def aimed(fault: f.Fault, rates: Mapping[str, float], consumer: str) -> f.Fault | None:
@@ -110,6 +124,42 @@ def _track(
         other = next(others)
         yield Step(round(at_s, 1), deck.pop()(round(for_s, 1)), None if other is None else other(round(for_s, 1)))
         at_s += for_s + random.uniform(*pause_s)
+
+
+def _stages(random: Random, outages: Sequence[Step], duration_s: float) -> list[Step]:
+    """Return the steps of a migration that ends finalized, spread evenly over the pauses between the `outages`."""
+    course: list[f.Fault] = [f.Advance(stage="finalized")]
+    if random.random() < _ROLLBACK_SHARE:
+        course[:0] = f.Advance(stage=random.choice(("dual-write", "kraft-brokers"))), f.Rollback()
+    faults = [step.fault for step in stage_by_stage(Step(0, each) for each in course)]
+    pauses_s = [round(each.end_s + _RECOVERY_S, 1) for each in outages if each.end_s + _RECOVERY_S <= duration_s]
+    pauses_s, shift = pauses_s or [0.0], random.random()
+    return [Step(pauses_s[int((n + shift) * len(pauses_s) / len(faults))], each) for n, each in enumerate(faults)]
+
+
+def _mixed(steps: Sequence[Step], stages: Sequence[Step]) -> list[Step]:
+    """Merge the steps with the `stages` of a migration, and leave out the faults that do not fit their stage.
+
+    A topic is instead recreated after the last stage, because the user has asked for that.
+    """
+    mixed: list[Step] = []
+    postponed: list[Step] = []
+    has_kraft_controller = False
+    for step in sorted((*stages, *steps), key=lambda each: each.at_s):
+        fault = step.fault
+        if isinstance(fault, f.OfMigration):
+            has_kraft_controller = fault.goal in get_args(f.Stage)[1:]
+        if isinstance(fault, f.RecreateTopic | f.FailLogDir):
+            fits = step.at_s >= stages[-1].at_s
+        elif isinstance(fault, (*f.AT_THE_KRAFT_CONTROLLER, f.KillController)):
+            fits = has_kraft_controller and not any(step.at_s < each.at_s <= step.end_s for each in stages)
+        else:
+            fits = True
+        if fits:
+            mixed.append(step)
+        elif isinstance(fault, f.RecreateTopic):
+            postponed.append(Step(stages[-1].at_s, fault))
+    return sorted(mixed + postponed, key=lambda each: each.at_s)
 
 
 def _rebalances(random: Random, duration_s: float) -> Iterator[Step]:

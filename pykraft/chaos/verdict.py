@@ -14,8 +14,9 @@ from pykraft.chaos.findings import findings_of
 from pykraft.chaos.harms import Harm
 from pykraft.chaos.history import History
 from pykraft.chaos.input_and_output import ReadOutput
-from pykraft.chaos.report import ChaosReport, FaultRow, Figures
+from pykraft.chaos.report import ChaosReport, FaultRow, Figures, StageRow
 from pykraft.chaos.service import Service
+from pykraft.chaos.stages import StageRecord
 from pykraft.chaos.traces import Tracer
 from pykraft.common.wording import some
 
@@ -37,7 +38,7 @@ def verdict(history: History) -> ChaosReport:
     is_valid = report.was_used and not history.has_survived_kill
     evidence = [item for item in observed if isinstance(item, Evidence) and is_valid]
     abandoned = sum(item.records for item in evidence if item.kind == "abandoned")
-    found = findings_of(evidence, history.faults, history.begun_s)
+    found = findings_of(evidence, history.faults, history.begun_s, history.ledger.stages)
     findings = [finding for finding in found if finding.kind not in history.allowed]
     allowed = [finding for finding in found if finding.kind in history.allowed]
     figures = replace(report.figures, records_abandoned=abandoned)
@@ -56,6 +57,7 @@ def verdict(history: History) -> ChaosReport:
         notes=[
             *report.notes,
             *_notes_on_clients(history, evidence),
+            *_notes_on_stages(history, has_findings=bool(findings)),
             *_notes_on_empty_topics(figures),
             *_notes_on_idle_steps(report.faults),
         ],
@@ -92,6 +94,19 @@ def report_so_far(history: History) -> ChaosReport:
         faults=[fault_row(fault, history.begun_s, ledger.absences) for fault in history.faults],
         figures=figures,
         notes=list(history.notes),
+        stages=[_stage_row(stage, history.begun_s) for stage in ledger.stages.records],
+    )
+
+
+def _stage_row(stage: StageRecord, begun_s: float) -> StageRow:
+    wait_s = round(stage.longest_wait.seconds, 1)
+    return StageRow(
+        name=stage.name,
+        at_s=round(stage.begun_s - begun_s, 2),
+        reached_s=None if stage.reached_s is None else round(stage.reached_s - begun_s, 2),
+        has_worked=bool(stage.work),
+        longest_wait_s=wait_s,
+        waiting_client=stage.longest_wait.client if wait_s else None,
     )
 
 
@@ -147,6 +162,13 @@ def _reasons_against_any_verdict(history: History) -> Iterator[str]:
     if not (ledger.acknowledged.total() or ledger.consumers.records_sent):
         hint = "" if ledger.attempts or written else "; a consumer needs an input"
         yield f"the application moved no record{hint}"
+    if (unfinished := _unfinished_migration(history)) is not None:
+        yield unfinished
+    if history.spared:
+        yield (
+            f"pykraft's controller has avoided a problem of Kafka's ({some(history.spared)}): add --like-kafka to test"
+            " with that problem, or --no-like-kafka to accept the difference"
+        )
     if history.scheduled is not None:
         steps = [fault for fault in history.faults if fault.number in history.scheduled]
         if not any(step.took_effect for step in steps):
@@ -155,6 +177,20 @@ def _reasons_against_any_verdict(history: History) -> Iterator[str]:
         yield f"a fault rule never fired: correct {some(history.unmet_rules)}, or give it `optional = true`"
     if history.unhealed is not None:
         yield f"the cluster did not heal: {history.unhealed}"
+
+
+def _unfinished_migration(history: History) -> str | None:
+    """Return why the run has not taken the application through all stages of its migration, or None if it has."""
+    if not history.planned_stages:
+        return None
+    *earlier, last = history.ledger.stages.records
+    if last.reached_s is None and earlier:
+        return f"the migration did not reach the stage {last.name}: {history.migration_failure}"
+    if len(earlier) == len(history.planned_stages) and last.work:
+        return None
+    if history.is_complete:
+        return f"the application wrote and fetched no record in the stage {last.name}"
+    return f"the run ended in the stage {last.name}, before the application had gone through the whole migration"
 
 
 def _observed(history: History) -> Iterator[Evidence | Doubt]:
@@ -245,6 +281,15 @@ def _notes_on_clients(history: History, evidence: Sequence[Evidence]) -> Iterato
         yield f"Client {client!r} {how} (KIP-368), and brokers closed {closed:,} of its connections."
     for grace_s in {handover.killed_after_s for handover in ledger.handovers} - {None}:
         yield f"The application had not ended {grace_s:g} s after SIGTERM, and was killed: see --grace-period."
+
+
+def _notes_on_stages(history: History, *, has_findings: bool) -> Iterator[str]:
+    stages = history.ledger.stages.records
+    if has_findings and history.migration_failure is not None:  # Otherwise that is the reason for no verdict.
+        yield f"The migration did not reach the stage {stages[-1].name}: {history.migration_failure}"
+    for stage in stages:
+        if stage.work and stage.lacking and history.is_complete:
+            yield f"The application {stage.lacking[0]} in the stage {stage.name}, although it had done so before."
 
 
 def _notes_on_empty_topics(figures: Figures) -> Iterator[str]:

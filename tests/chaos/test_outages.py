@@ -12,7 +12,7 @@ from pykraft.chaos.recorded import recorded_schedule
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.testing import EXAMPLE_LOG, cluster
 from pykraft.testing.clusters.chaos.schedule_runner import ScheduleRunner
-from pykraft.testing.clusters.cluster_handle import faults_of
+from pykraft.testing.clusters.client_calls import faults_of
 from tests.support.in_process import run
 from tests.support.profile import seeds
 from tests.toolkit.log.logs import Log, broker, change, config, register, topic

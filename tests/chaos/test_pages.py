@@ -4,7 +4,7 @@ import pytest
 from confluent_kafka import Producer
 
 from pykraft.testing import cluster
-from pykraft.testing.clusters.cluster_handle import faults_of
+from pykraft.testing.clusters.client_calls import faults_of
 from pykraft.toolkit.ui.clients_page import clients_page
 from pykraft.toolkit.ui.elements import to_html
 from pykraft.toolkit.ui.frame_table import frame_tables

@@ -10,7 +10,7 @@ from pykraft.chaos.schedule import load_schedule
 from pykraft.cli.main import main
 from pykraft.testing import cluster
 from pykraft.testing.clusters.chaos.schedule_runner import ScheduleRunner
-from pykraft.testing.clusters.cluster_handle import faults_of
+from pykraft.testing.clusters.client_calls import faults_of
 from tests.chaos.wire import PATIENT
 from tests.toolkit.log.samples import DATA
 

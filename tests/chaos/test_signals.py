@@ -12,7 +12,7 @@ from pykraft.chaos.recorder import Recorder
 from pykraft.chaos.signal_trap import Behaviour, Moment, Trap
 from pykraft.testing import cluster
 from pykraft.testing.clusters.chaos.signals import Signaller
-from pykraft.testing.clusters.cluster_handle import faults_of
+from pykraft.testing.clusters.client_calls import faults_of
 from tests.chaos.wire import PATIENT, TIMEOUT_S, commit, coordinator, fetch, produce
 from tests.support.waiting import eventually, until
 

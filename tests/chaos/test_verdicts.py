@@ -8,6 +8,7 @@ from pykraft.chaos.consumers import Bounds, Fetched
 from pykraft.chaos.evidence import Doubt
 from pykraft.chaos.findings import findings_of, merged
 from pykraft.chaos.harms import NoEffect
+from pykraft.chaos.stages import StageLog
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_offsets_to_txn_request import AddOffsetsToTxnRequestData
@@ -364,8 +365,8 @@ def test_a_finding_blames_only_a_fault_that_took_effect_and_could_cause_it(w):
         injected(f.On(rule=lost.rule | {"client_id": "another"})),
         injected(f.MoveCoordinator()),
     ]
-    assert [each.fault for each in findings_of(w.writes(), impossible, 0)] == [None, None]
-    [found] = merged(findings_of(w.writes(), [injected(lost), *impossible], 0))
+    assert [each.fault for each in findings_of(w.writes(), impossible, 0, StageLog())] == [None, None]
+    [found] = merged(findings_of(w.writes(), [injected(lost), *impossible], 0, StageLog()))
     assert (found.records, found.fault) == (2, "Produce requests lose their response (once)")
 
 

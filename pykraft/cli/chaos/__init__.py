@@ -13,6 +13,7 @@ from pykraft.cli.controller import key_value
 from pykraft.cli.shared.argument_types import seconds
 from pykraft.cli.shared.common import UsageError, json_option, list_ungrouped_last
 from pykraft.common.path_checks import is_dir
+lazy from pykraft.chaos.schedule import load_schedule
 lazy from pykraft.cli.chaos.process import run_all
 lazy from pykraft.cli.shared.pipes import children_never_lose_their_reader
 
@@ -30,15 +31,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         " reordered or skipped, clients that stalled, and transactions that were left open. For a service, it"
         " writes an input and reports what is missing from the output. Each kind of finding has passed, has failed, or"
         " was not checked.\n"
+        "With --schedule migration, the cluster begins in ZooKeeper mode and migrates to KRaft while COMMAND works."
+        " With --mode zookeeper, a seed mixes its faults with that migration. ZooKeeper's address is then in"
+        " KAFKA_ZOOKEEPER_CONNECT and {zookeeper_connect}.\n"
         "COMMAND finds the cluster in KAFKA_BOOTSTRAP_SERVERS, or as {bootstrap_servers} in its arguments. With"
         " --security, the files with its settings are in KAFKA_JAVA_PROPERTIES and KAFKA_LIBRDKAFKA_PROPERTIES, or"
         " {java_properties} and {librdkafka_properties}. Topics default to three replicas and min.insync.replicas=2. A"
         " seed fixes the faults, not the application's timing.\n"
         "Exit code: 0 no finding, 1 a finding, 2 an error or no verdict: no record moved, no fault took effect, the"
-        " cluster did not heal, or the output could not be compared."
+        " cluster did not heal, a migration did not end, or the output could not be compared."
     )
     parser.epilog = (
         "example: pykraft chaos --topic orders:3 --seed 1 -- python app.py\n"
+        "example: pykraft chaos --schedule migration -- ./app\n"
         "example: pykraft chaos --schedule lost-responses -- java -jar app.jar --brokers {bootstrap_servers}\n"
         "example: pykraft chaos --topic orders:3 --input orders --output-topic invoices --restarts 2 -- ./billing\n"
         "example: pykraft chaos --runs 5 --allow duplicated --junit-xml chaos.xml -- ./app\n\n"
@@ -152,8 +157,15 @@ def run(options: argparse.Namespace) -> int:
     for path in filter(None, (options.junit, options.html)):
         if is_dir(path) or not is_dir(path.parent):
             raise UsageError(f"{path} cannot be written: give a file in a directory that exists")
+    schedule = None if options.schedule is None else load_schedule(options.schedule)
+    if schedule is not None and schedule.stages:
+        if options.mode == "kraft":
+            raise UsageError(f"{schedule.name} migrates from ZooKeeper: leave out --mode kraft")
+        options.mode = "zookeeper"
     prepare(options)
+    if not options.has_zookeeper and any("{zookeeper_connect}" in word for word in options.command):
+        raise UsageError("{zookeeper_connect} needs ZooKeeper: add --schedule migration, or --mode zookeeper")
     if "PYKRAFT_LOG" not in os.environ:  # A killed broker that returns within its session is refused at first.
         logging.getLogger("pykraft.server.refusals").setLevel(logging.ERROR)
     with children_never_lose_their_reader():
-        return trio.run(run_all, options)
+        return trio.run(run_all, options, schedule)

@@ -3,7 +3,7 @@
 import argparse
 import random
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -14,8 +14,8 @@ import trio
 
 from pykraft.chaos.faults import FailLogDir
 from pykraft.chaos.report import ChaosReport, junit_xml, report_lines
-from pykraft.chaos.schedule import Schedule, load_schedule
-from pykraft.cli.cluster.process import run_cluster
+from pykraft.chaos.schedule import Schedule
+from pykraft.cli.cluster.process import AnyCluster, run_cluster
 from pykraft.cli.shared.colour import Painter
 from pykraft.cli.shared.common import CANNOT_RUN, CHECK_FAILED, DONE, say
 from pykraft.cli.shared.signals import until_signal
@@ -23,20 +23,21 @@ from pykraft.common import real_time
 from pykraft.common.terminal import one_line
 from pykraft.common.written_files import write_private, write_whole
 from pykraft.faults.rule import Rule
+from pykraft.testing.avoided_problems import take_failures
 from pykraft.testing.clusters.chaos.application import Application
 from pykraft.testing.clusters.chaos.cluster_faults import SEEDS_DRAWN
 from pykraft.testing.clusters.chaos.input_template import input_template
 from pykraft.testing.clusters.chaos.options import ChaosOptions
 from pykraft.testing.clusters.chaos.run import ChaosDriver
-from pykraft.testing.clusters.cluster_handle import Cluster, faults_of
+from pykraft.testing.clusters.client_calls import faults_of
 from pykraft.toolkit.ui.clients_page import exported_clients
 
 CHECK_INTERVAL_S: Final = 0.1
 
 
-async def run_all(options: argparse.Namespace) -> int:
+async def run_all(options: argparse.Namespace, schedule: Schedule | None) -> int:
     """Perform all chaos runs, unless a signal interrupts them. Print the verdict, and return the exit code."""
-    runs = _Runs(options)
+    runs = _Runs(options, schedule)
     async with until_signal() as nursery:
 
         async def run_and_end() -> None:
@@ -53,12 +54,13 @@ async def run_all(options: argparse.Namespace) -> int:
 
 
 class _Runs:
-    def __init__(self, options: argparse.Namespace) -> None:
+    def __init__(self, options: argparse.Namespace, schedule: Schedule | None) -> None:
         self.reports: list[ChaosReport] = []
         self.is_concluded = self.has_no_page = False
         self._options = options
-        self._client_files: Mapping[str, str] = {}
-        self._schedule = None if options.schedule is None else load_schedule(options.schedule)
+        self._values: Mapping[str, str] = {}
+        """The addresses and files that the application gets of the running cluster."""
+        self._schedule = schedule
         self._first_seed = random.randrange(SEEDS_DRAWN) if options.seed is None else options.seed
         self._run_options = ChaosOptions(
             seed=None,
@@ -88,22 +90,24 @@ class _Runs:
 
     def _on_event(self, event: str, **fields: Any) -> None:
         if event == "ready":
-            self._client_files = fields.get("client_files", {})
-            labels = {"bootstrap_servers": "cluster", "ui": "web page", "control": "control", "control_token": "token"}
+            files = {f"{client}_properties": path for client, path in fields.get("client_files", {}).items()}
+            zookeeper = {"zookeeper_connect": fields["zookeeper"]} if "zookeeper" in fields else {}
+            self._values = {"bootstrap_servers": fields["bootstrap_servers"], **zookeeper, **files}
+            labels = {"bootstrap_servers": "cluster", "zookeeper": "ZooKeeper"}
+            labels |= {"ui": "web page", "control": "control", "control_token": "token"}
             say("; ".join(f"{label} {fields[name]}" for name, label in labels.items() if name in fields))
-            for each in getattr(self._options.shape, "left_out", ()):
+            for each in fields["left_out"]:
                 say(one_line(each))
 
-    async def _use(self, cluster: Cluster) -> None:
+    async def _use(self, cluster: AnyCluster) -> None:
         options, seed = self._options, self._first_seed + len(self.reports) if self._schedule is None else None
-        values = {f"{client}_properties": path for client, path in self._client_files.items()}
-        values["bootstrap_servers"] = cluster.bootstrap_servers
         application = Application(
-            options.command, values, sys.stderr.fileno() if options.json else None, options.instances
+            options.command, self._values, sys.stderr.fileno() if options.json else None, options.instances
         )
         prepare = partial(faults_of(cluster).chaos_driver, replace(self._run_options, seed=seed), application)
         planned = list(cluster.rules) if options.faults else []
-        report = await _run_application(await trio.to_thread.run_sync(prepare), application, planned)
+        spared = take_failures if options.like_kafka is None else list
+        report = await _run_application(await trio.to_thread.run_sync(prepare), application, planned, spared)
         self.reports.append(report)
         if not options.json:
             painter = Painter()
@@ -118,7 +122,7 @@ class _Runs:
                 say("The web page stays until Ctrl-C.")
                 await trio.sleep_forever()
 
-    def _write_page(self, cluster: Cluster) -> None:
+    def _write_page(self, cluster: AnyCluster) -> None:
         try:
             view = faults_of(cluster).clients_view()
             assert view is not None
@@ -148,7 +152,7 @@ def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None
     named = options.shape.brokers if options.shape else options.broker_ids
     replicas = min(3, len(named) if named else 3 if options.brokers is None else options.brokers)
     defaults = {"default.replication.factor": str(max(1, replicas)), "min.insync.replicas": str(max(1, replicas - 1))}
-    if options.shape is not None:  # Recorded topics without a setting of their own may have one replica.
+    if options.from_log:  # Recorded topics without a setting of their own may have one replica.
         del defaults["min.insync.replicas"]
     options.override = [*defaults.items(), *options.override]
     if schedule is not None:
@@ -158,10 +162,12 @@ def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None
             options.log_dirs = 2
 
 
-async def _run_application(run: ChaosDriver, application: Application, planned: list[Rule[Any]]) -> ChaosReport:
+async def _run_application(
+    run: ChaosDriver, application: Application, planned: list[Rule[Any]], spared: Callable[[], list[str]]
+) -> ChaosReport:
     """Run the application until it exits or the chaos run is over, and return the run's report.
 
-    `planned` has the rules of --faults.
+    `planned` has the rules of --faults, and `spared` returns the problems of Kafka's that pykraft has avoided.
     """
     crash = exited_s = None
     await trio.to_thread.run_sync(run.begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
@@ -177,5 +183,5 @@ async def _run_application(run: ChaosDriver, application: Application, planned: 
             say(f"{instance.name.capitalize()} {how}.")
     finally:
         with trio.CancelScope(shield=True):
-            report = await trio.to_thread.run_sync(partial(run.finish, crash, exited_s, Path(), planned))
+            report = await trio.to_thread.run_sync(partial(run.finish, crash, exited_s, Path(), planned, spared))
     return report

@@ -18,15 +18,15 @@ from pykraft.journal.file import JournalFile
 from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
-from pykraft.testing.clusters.chaos.cluster_faults import ClusterFaults
-from pykraft.testing.clusters.cluster_handle import Cluster, faults_of
+from pykraft.testing.clusters.client_calls import faults_of
+from pykraft.testing.clusters.cluster_handle import Cluster
 from pykraft.testing.clusters.cluster_topics import StartTopic
 lazy from pykraft.cli.cluster.zookeeper_mode import zookeeper_cluster
 lazy from pykraft.testing.http.brokers import BROKERS
 lazy from pykraft.testing.http.records import RECORDS
 lazy from pykraft.testing.http.serve import ControlInterface, ControlSettings, open_control
 lazy from pykraft.testing.http.serve_migration import run_migration
-lazy from pykraft.testing.migration.handle import KafkaMigration, check_nodes, migration_faults
+lazy from pykraft.testing.migration.handle import KafkaMigration, check_nodes
 lazy from pykraft.toolkit.ui.page_process import run_with_pages
 
 CHECK_INTERVAL_S: Final = 1.0
@@ -70,7 +70,7 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[An
                 journal,
                 run,
                 emit,
-                lambda: faults_of_any(started[0]).clients_view() if started else None,
+                lambda: faults_of(started[0]).clients_view() if started else None,
             )
 
 
@@ -140,11 +140,6 @@ async def _check(cluster: AnyCluster) -> None:
             cluster.check()
         else:
             check_nodes(cluster)
-
-
-def faults_of_any(cluster: AnyCluster) -> ClusterFaults:
-    """Return the faults and chaos runs of a cluster in either mode."""
-    return faults_of(cluster) if isinstance(cluster, Cluster) else migration_faults(cluster)
 
 
 def _assemble(

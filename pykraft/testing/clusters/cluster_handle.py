@@ -8,8 +8,8 @@ import logging
 import os
 import sys
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -53,8 +53,6 @@ from pykraft.testing.clusters import cluster_layout as layout
 from pykraft.testing.clusters.chaos.cluster_faults import ClusterFaults
 from pykraft.testing.clusters.chaos.effects import FaultEffects
 from pykraft.testing.clusters.chaos.injector import InjectedFault
-from pykraft.testing.clusters.chaos.input_template import input_template
-from pykraft.testing.clusters.chaos.options import ChaosOptions, OutputFunction
 from pykraft.testing.clusters.chaos.schedule_runner import ScheduleRunner
 from pykraft.testing.clusters.client_calls import ClientCalls, WithClients
 from pykraft.testing.clusters.client_settings import ClientCredentials, client_settings
@@ -64,14 +62,12 @@ from pykraft.testing.clusters.cluster_listeners import ClusterListeners
 from pykraft.testing.clusters.cluster_security import USER, secured_settings
 from pykraft.testing.clusters.cluster_topics import StartTopic, check_topics, recorded_topics, replace_topics
 from pykraft.testing.clusters.controller_choice import draw_controller
-from pykraft.testing.clusters.records import Headers
 from pykraft.testing.controllers.admin import set_scram_passwords
 from pykraft.testing.controllers.controller_thread import START_TIMEOUT_S
 from pykraft.testing.controllers.quorum_handle import HOST, Quorum, quorum_nodes
 from pykraft.testing.controllers.start import directory_or_temporary, running
 from pykraft.testing.errors import ControllerError, RejectedError
 lazy from pykraft.core.image.metadata_image import MetadataImage
-lazy from pykraft.testing.clusters.chaos.run import ChaosRun, around_block
 lazy from pykraft.testing.clusters.from_log.load import load_shape
 lazy from pykraft.testing.clusters.from_log.shape import Shape
 lazy from pykraft.testing.clusters.from_log.source import LogSource, recorded_state
@@ -306,82 +302,6 @@ class Cluster(Quorum, ClientCalls):
             runner.join()
         return runner.faults
 
-    @explained_block
-    def chaos(
-        self,
-        *,
-        seed: int | None = None,
-        schedule: str | os.PathLike[str] | Schedule | None = None,
-        duration_s: float | None = None,
-        allow: Collection[str] = (),
-        recreate_topics: bool = False,
-        catch_up_s: float = 60.0,
-        start_timeout_s: float = 60.0,
-        strict: bool = True,
-        input: str | None = None,  # noqa: A002 - as --input
-        input_value: str | bytes | None = None,
-        output_topic: str | Sequence[str] | None = None,
-        output_command: str | None = None,
-        output: OutputFunction | None = None,
-        exactly_once: bool = False,
-        input_key: str | bytes | None = None,
-        input_headers: Headers | None = None,
-        input_file: str | os.PathLike[str] | None = None,
-        input_rate: float | None = None,
-    ) -> AbstractContextManager[ChaosRun]:
-        """Inject a schedule of faults while the `with` block runs, then check how the clients have coped.
-
-        The schedule begins with the first Produce or Fetch. When it ends, the cluster is restored to health. Stay in
-        the block while `run.is_running` is true: leaving sooner cuts the run short, with a warning.
-
-        Args:
-            seed: The seed from which the schedule is generated; by default a random one.
-            schedule: A schedule file or the name of a built-in schedule, instead of a generated schedule.
-            duration_s: The length of a generated schedule, 30 by default. It also cuts or extends a given `schedule`.
-            allow: The kinds of finding that do not fail the test.
-            recreate_topics: Whether a generated schedule also deletes a topic and creates it again.
-            catch_up_s: Once the cluster is healthy, a client that makes no progress for this long counts as stalled.
-            start_timeout_s: How long the schedule waits for the first Produce or Fetch.
-            strict: Whether records that were sent and never stored fail the test. False allows `abandoned`.
-            input: A topic to which the run writes records, from the first Fetch until the cluster is healthy again.
-                Each has a unique token in place of `{id}` or `{uuid}`. If the application then still lags, it gets
-                extra records to show whether it still works. The extra records need not arrive in the output.
-            input_value: The value of the input records; by default the token alone.
-            output_topic: The topic in which every token has to arrive, or a list of topics, of which any one will do.
-            output_command: A shell command that has to print every token. It is run several times.
-            output: A function whose text or items have to contain every token. It is called several times, also from
-                another thread.
-            exactly_once: Whether a token may arrive only once.
-            input_key: The key of the input records.
-            input_headers: The headers of the input records.
-            input_file: A file with the value of the input records, instead of `input_value`.
-            input_rate: The number of input records per second; 10 by default.
-
-        Raises ChaosError, an AssertionError, at the end of the block for a finding whose kind is not in `allow`, or
-        if the run has no verdict; and FaultError for invalid options.
-
-        >>> with c.chaos(seed=1) as run:
-        ...     while not run.wait(0.01):
-        ...         producer.produce("orders", next(orders))
-        """
-        options = ChaosOptions(
-            seed=seed,
-            schedule=schedule,
-            duration_s=duration_s,
-            allow=allow,
-            recreate_topics=recreate_topics,
-            catch_up_s=catch_up_s,
-            start_timeout_s=start_timeout_s,
-            strict=strict,
-            input=input,
-            template=input_template(input_key, input_value, input_file, input_headers, input_rate),
-            output_topic=output_topic,
-            output_command=output_command,
-            output=output,
-            exactly_once=exactly_once,
-        )
-        return around_block(self._faults.chaos_driver(options))
-
     def _node_addresses(self) -> dict[int, str]:
         listeners = {key: server_of(each).state.endpoints()[0] for key, each in self.brokers.items()}
         plain = (key for key, each in listeners.items() if each.security_protocol == SecurityProtocol.PLAINTEXT)
@@ -521,11 +441,6 @@ class Cluster(Quorum, ClientCalls):
                 if any(each.broker == broker_id and (is_lasting or (rule.held and not each.answer)) for each in latest):
                     return True
         return False
-
-
-def faults_of(handle: Cluster) -> ClusterFaults:
-    """Return the faults and chaos runs behind a cluster's handle, for pykraft's own code."""
-    return handle._faults  # noqa: SLF001 - hidden from users, not from this module
 
 
 def described_groups(handle: Cluster) -> list[str]:

@@ -15,17 +15,6 @@ from pykraft.testing.controllers.quorum_handle import Quorum
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
 
-_AT_THE_KRAFT_CONTROLLER: Final = (
-    f.AlterConfigs,
-    f.CreatePartitions,
-    f.CreateTopic,
-    f.DeleteTopic,
-    f.ElectLeaders,
-    f.MoveCoordinator,
-    f.MoveLeader,
-    f.Reassign,
-    f.RecreateTopic,
-)
 _REFUSED: Final[dict[type[f.Fault], str]] = {
     f.AddBroker: "call add_broker()",
     f.RemoveBroker: "the migration waits for each broker that it began with",
@@ -58,7 +47,7 @@ class MigrationEffects(FaultEffects):
         for option, advice in _REFUSED_OPTIONS.items():
             if getattr(fault, option, None) is not None:
                 raise FaultError(f"{fault.name} has no option {option} in a migration: {advice}")
-        if isinstance(fault, _AT_THE_KRAFT_CONTROLLER) and self._group.sessions.has_controller:
+        if isinstance(fault, f.AT_THE_KRAFT_CONTROLLER) and self._group.sessions.has_controller:
             raise FaultError(
                 f'{fault.name} needs the KRaft controller in charge: call advance("dual-write"), or use an admin client'
             )
@@ -71,7 +60,7 @@ class MigrationEffects(FaultEffects):
                 if broker.is_zk_broker and len(clients_of(broker).log_dirs.ids) > 1:
                     raise FaultError(f"{fault.name} of one of several directories needs a broker in KRaft mode")
         effect: Effect = super().plan(fault)
-        if not isinstance(fault, _AT_THE_KRAFT_CONTROLLER):
+        if not isinstance(fault, f.AT_THE_KRAFT_CONTROLLER):
             return effect
         return effect._replace(begin=self._known_after(effect.begin), end=effect.end and self._known_after(effect.end))
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal, cast
 
+from pykraft.chaos.faults import Stage
 from pykraft.common.wording import some
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.faults.mistakes import Explained
@@ -17,7 +18,6 @@ from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
 from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_started, wait_usable
 from pykraft.protocol.api import api_name
-from pykraft.testing.clusters.chaos.cluster_faults import ClusterFaults
 from pykraft.testing.clusters.client_calls import ClientCalls, WithClients
 from pykraft.testing.controllers.controller_handle import Controller, thread_of
 from pykraft.testing.controllers.handle import group_of, open_ui
@@ -31,6 +31,7 @@ from pykraft.testing.migration.kafka_controllers import KafkaControllers
 from pykraft.testing.migration.layout import kafka_settings, migratable_version
 from pykraft.testing.migration.local_cluster import FixtureCluster, UnattendedCluster
 from pykraft.testing.migration.processes import Processes
+from pykraft.testing.migration.schedule_steps import ScheduleSteps
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
 from pykraft.testing.migration.simulated_clients import SimulatedClients
 from pykraft.testing.migration.stages import Stages
@@ -43,7 +44,6 @@ from pykraft.toolkit.migration.orchestrator.runner import Outcome
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
-type Stage = Literal["quorum", "dual-write", "kraft-brokers", "finalized"]
 type ModeName = Literal["zookeeper", "migration", "kraft"]
 STEP_TIMEOUT_S: Final = 120.0
 LINES_SHOWN_MAX: Final = 8
@@ -212,6 +212,8 @@ class KafkaMigration(RequestCalls, ClientCalls):
         If no node has stopped or started since, the next such call need not wait for the cluster to settle.
         """
         self._stop: Callable[[], object] = lambda: None
+        if clients is not None:
+            clients.parts.faults.migration = ScheduleSteps(stages, self.advance, self.rollback)
         self.zookeeper = zookeeper
         """The ZooKeeper server, real or in-memory. A real server's `address` is its connect string.
 
@@ -435,11 +437,6 @@ class KafkaMigration(RequestCalls, ClientCalls):
 def stages_of(migration: KafkaMigration) -> Stages:
     """Return the stages and nodes behind a migration's handle, for pykraft's own code."""
     return migration._stages  # noqa: SLF001 - hidden from users, not from this module
-
-
-def migration_faults(migration: KafkaMigration) -> ClusterFaults:
-    """Return the faults and chaos runs behind a simulated migration's handle, for pykraft's own code."""
-    return migration._with_clients().faults  # noqa: SLF001 - hidden from users, not from this module
 
 
 def check_nodes(migration: KafkaMigration) -> None:

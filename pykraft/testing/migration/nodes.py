@@ -6,6 +6,7 @@ The migration plan's commands, such as `restart 3`, are executed as Python calls
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -55,7 +56,8 @@ class LocalNodes(ABC):
     """The brokers, controllers and ZooKeeper of a local migration, with their config files in `directory`.
 
     `operate` executes the commands of the migration `plan`, such as `restart 3`. `restarts` counts each node's
-    restarts. `on_restart` is called with a node's id after the node has stopped and before it starts again.
+    restarts. `on_command` is called with `restart` or `stop` and a node's id before the node stops. `on_restart` is
+    called with the id after the node has stopped and before it starts again.
     """
 
     def __init__(
@@ -69,6 +71,7 @@ class LocalNodes(ABC):
         self.zookeeper, self.directory, self.plan = zookeeper, directory, plan
         self.groups = {Kind.BROKER: brokers, Kind.CONTROLLER: controllers}
         self.restarts: Counter[int] = Counter()
+        self.on_command: Callable[[str, int], None] = lambda action, node_id: None
         self.on_restart: Callable[[int], None] = lambda node_id: None
 
     def kind(self, node_id: int) -> Kind:
@@ -145,9 +148,8 @@ class LocalNodes(ABC):
         group = self.group(node_id)
         if action == "format":
             return [group.format]
-        if action == "stop":
-            return [group.stop, self.on_restart]
-        return [group.stop, self.on_restart, group.wait_session_end]
+        steps: list[Callable[[int], None]] = [partial(self.on_command, action), group.stop, self.on_restart]
+        return steps if action == "stop" else [*steps, group.wait_session_end]
 
     def _start(self, node_id: int) -> None:
         self.group(node_id).start(node_id)

@@ -50,6 +50,8 @@ class Stages:
         adapt: Callable[[PlannedCluster], None] = lambda cluster: None,
     ) -> None:
         self.nodes = nodes
+        self.watch: Callable[[], None] = lambda: None
+        """Called every `WATCH_INTERVAL_S` during `run`, which ends with any error that it raises."""
         self._accept, self._poll_interval_s = tuple(accept), poll_interval_s
         self._is_compared, self._adapt = is_compared, adapt
 
@@ -149,6 +151,7 @@ class Stages:
         before = self.nodes.restarts.copy()
         while True:
             await trio.sleep(WATCH_INTERVAL_S)
+            self.watch()
             for node_id in self.nodes.restarts.copy() - before:
                 self.nodes.group(node_id).check(node_id)
 

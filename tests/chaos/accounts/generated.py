@@ -31,7 +31,8 @@ from pykraft.testing import ChaosReport, cluster
 from pykraft.testing.clusters.chaos.application import Application
 from pykraft.testing.clusters.chaos.input_template import InputTemplate
 from pykraft.testing.clusters.chaos.options import ChaosOptions
-from pykraft.testing.clusters.cluster_handle import described_groups, faults_of
+from pykraft.testing.clusters.client_calls import faults_of
+from pykraft.testing.clusters.cluster_handle import described_groups
 from pykraft.testing.plugin.client_report import client_report
 
 HERE = Path(__file__).parent

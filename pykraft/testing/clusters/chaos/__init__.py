@@ -6,7 +6,7 @@ The package `pykraft.chaos` defines the faults and judges a run. This one has th
   `effects` carries it out, and `signs` detects whether it had any impact.
 * `run` drives a chaos run. `application` starts the user's processes, `input_writer` feeds them, and `output_reader`
   reads their results. Meanwhile `schedule_runner` injects the faults and finally heals the cluster, and `restarts`
-  restarts or pauses the application.
+  restarts or pauses the application. `migrator` takes the cluster through the stages of a migration.
 
 These invariants hold:
 

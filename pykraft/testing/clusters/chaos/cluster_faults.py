@@ -23,6 +23,7 @@ from pykraft.testing.controllers.controller_handle import Controller
 from pykraft.testing.controllers.quorum_handle import Quorum
 from pykraft.testing.errors import ControllerError
 lazy from pykraft.testing.clusters.chaos.cluster_view import clients_view
+lazy from pykraft.testing.clusters.chaos.migrator import Migration
 lazy from pykraft.testing.clusters.chaos.run import ChaosDriver, chosen_schedule
 lazy from pykraft.toolkit.ui.clients_view import ClientsView
 
@@ -42,6 +43,8 @@ class ClusterFaults:
     ) -> None:
         self.started_s = real_time.time()
         """The time from which the web UI shows client activity, as long as no chaos run has started."""
+        self.migration: Migration | None = None
+        """The cluster's migration from ZooKeeper, if it has one."""
         self._quorum, self._brokers, self._has_bootstrap = quorum, brokers, has_bootstrap
         self._new_effects = effects
         self._injector: FaultInjector | None = None
@@ -93,11 +96,18 @@ class ClusterFaults:
             controllers=len(self._quorum.controllers),
             instances=options.instances,
             session_timeout_s=self._quorum.broker_session_timeout_ms / 1000,
+            migrates=self.migration is not None and not self.migration.has_begun,
         )
+        if schedule.moves_ports and self.migration is not None:
+            raise FaultError(
+                f"{schedule.name} moves brokers to other ports, which the brokers of a migration cannot do"
+            )
         if schedule.moves_ports and not self._has_bootstrap:
             raise FaultError(f"{schedule.name} moves brokers to other ports: start the cluster with bootstrap_port=0")
         schedule = schedule.with_restarts(options.restarts)
-        self._latest_run = ChaosDriver(self.injector(), self._brokers, schedule, seed, options, application)
+        self._latest_run = ChaosDriver(
+            self.injector(), self._brokers, schedule, seed, options, application, self.migration
+        )
         return self._latest_run
 
     def clients_view(self) -> ClientsView | None:

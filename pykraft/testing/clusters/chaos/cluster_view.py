@@ -12,8 +12,8 @@ from pykraft.broker.storage.committed import count_committed, last_committed_bat
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.chaos.causes import Cause
-from pykraft.chaos.findings import Finding, context_lines, merged
-from pykraft.chaos.report import FaultRow, blind_spots, check_rows, figure_lines, headline, tone
+from pykraft.chaos.findings import Finding, context_lines, merged, stage_text
+from pykraft.chaos.report import FaultRow, blind_spots, check_rows, figure_lines, headline, stage_lines, tone
 from pykraft.chaos.verdict import fault_row, report_so_far
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
@@ -38,6 +38,8 @@ _LANES: Final = {
     "restart_application": ["application"],
     "pause_application": ["application"],
     "rebalance": ["groups"],
+    "advance": ["migration"],
+    "rollback": ["migration"],
 }
 
 
@@ -94,7 +96,7 @@ def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
     return view._replace(
         duration_s=report.duration_s,
         verdict=headline(report) if run.report else f"Running {report.schedule}",
-        remarks=[*report.notes, *figure_lines(report.figures), *blind_spots(report)],
+        remarks=[*report.notes, *stage_lines(report.stages), *figure_lines(report.figures), *blind_spots(report)],
         tone=tone(report),
         checks=check_rows(report),
         findings=[_finding(finding) for finding in merged(report.findings)],
@@ -105,8 +107,11 @@ def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
 
 def _finding(finding: Finding) -> FindingView:
     tokens = f"; tokens: {', '.join(finding.tokens)}" if finding.tokens else ""
+    stage = f"; stage: {stage_text(finding.stage, finding.step)}" if finding.stage else ""
     context = "; ".join(context_lines(finding.context))
-    return FindingView(finding.kind, finding.what + tokens, finding.advice, finding.at_s, finding.fault_number, context)
+    return FindingView(
+        finding.kind, finding.what + tokens + stage, finding.advice, finding.at_s, finding.fault_number, context
+    )
 
 
 def _bar(row: FaultRow) -> Bar:

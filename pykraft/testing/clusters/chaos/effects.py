@@ -43,6 +43,7 @@ WAIT_S: Final = 60.0
 REBALANCE_S: Final = 15.0
 """The time that group members get to learn of a rebalance: three heartbeat intervals."""
 NO_APPLICATION: Final = "{} is a step for `pykraft chaos`, which starts the application itself"
+NO_MIGRATION: Final = "{} is a step for `pykraft chaos`, or for `chaos()` of a simulated kafka_migration"
 
 
 class Effect(NamedTuple):
@@ -164,6 +165,10 @@ class FaultEffects:
     @plan.register
     def _of_application(self, fault: f.OfApplication) -> Effect:
         raise FaultError(NO_APPLICATION.format(fault.name))
+
+    @plan.register
+    def _of_migration(self, fault: f.OfMigration) -> Effect:
+        raise FaultError(NO_MIGRATION.format(fault.name))
 
     # -- conditions and rules ----------------------------------------------------------------------------------------
 

@@ -38,6 +38,7 @@ from pykraft.faults.rule import Rule, unmet_rules
 from pykraft.testing.clusters.chaos.application import Application
 from pykraft.testing.clusters.chaos.injector import FaultInjector, InjectedFault
 from pykraft.testing.clusters.chaos.input_writer import InputWriter, new_input
+from pykraft.testing.clusters.chaos.migrator import Migration, Migrator
 from pykraft.testing.clusters.chaos.options import ChaosOptions
 from pykraft.testing.clusters.chaos.output_reader import OutputReader
 from pykraft.testing.clusters.chaos.restarts import Restarter, return_timeout_s
@@ -69,6 +70,7 @@ def chosen_schedule(
     controllers: int,
     instances: int,
     session_timeout_s: float,
+    migrates: bool,
 ) -> Schedule:
     """Return the fault schedule in `source`, or generate one from `seed` if that is None. Raises FaultError."""
     if source is None:
@@ -82,6 +84,7 @@ def chosen_schedule(
             session_timeout_s=session_timeout_s,
             recreate_topics=recreate_topics,
             instances=instances,
+            migrates=migrates,
         )
     if recreate_topics:
         raise FaultError("recreate_topics is for a seed: add a step `recreate_topic` to the schedule instead")
@@ -127,6 +130,7 @@ class ChaosDriver:
         seed: int | None,
         options: ChaosOptions,
         application: Application | None,
+        migration: Migration | None,
     ) -> None:
         """Prepare the run without starting it. Raises FaultError if the input topic or the schedule is invalid."""
         self.report: ChaosReport | None = None
@@ -147,12 +151,19 @@ class ChaosDriver:
             is_exactly_once=options.exactly_once,
             input=written,
             output=self._output.output if self._output else None,
+            planned_stages=schedule.stages,
         )
         self._restarter = None
         if application is not None:
             turn = random.randrange(2) if seed is None else seed
             self._restarter = Restarter(application, injector, brokers, recorder, self.history, options, turn)
-        self.runner = ScheduleRunner(injector, schedule, self._aim, self._restarter)
+        self._migrator = None
+        if migration is not None and schedule.stages:
+            if migration.has_begun:
+                raise FaultError(f"{schedule.name} begins in ZooKeeper mode: call rollback() first")
+            patience_s, report = options.catch_up_s, self._report_progress
+            self._migrator = Migrator(migration, injector, brokers, recorder, self.history, patience_s, report)
+        self.runner = ScheduleRunner(injector, schedule, self._aim, self._restarter, self._migrator)
         self._progress: Progress = lambda *_: None
         self._faults_before = max((each.number for each in injector.faults), default=0)
         self._expired_before = Counter[str]()
@@ -244,9 +255,13 @@ class ChaosDriver:
             return
         history.begun_s = self.recorder.now_s()
         schedule = self.runner.schedule
-        self._report_progress(
-            f"the application has begun; the faults of {schedule.name} take {schedule.duration_s:g} s"
-        )
+        migrator = self._migrator
+        if migrator is None:
+            course = f"the faults of {schedule.name} take {schedule.duration_s:g} s"
+        else:
+            course = f"{schedule.name} takes {schedule.duration_s:g} s, plus the time for its restarts"
+            migrator.begin()
+        self._report_progress(f"the application has begun; {course}")
         with self._input.writing() if self._input else nullcontext():
             self.runner.run()
             restarts = sum(isinstance(step.fault, RestartApplication) for step in self.runner.schedule.steps)
@@ -258,7 +273,10 @@ class ChaosDriver:
                 self.runner.heal()
             except (WaitTimeoutError, SimulatedBrokerError) as error:
                 history.unhealed = str(error)
-        if history.unhealed is None and not self.runner.interrupted.is_set():
+            is_healthy = history.unhealed is None and history.migration_failure is None
+            if is_healthy and migrator is not None and migrator.is_at_last_stage:
+                migrator.wait_for_work(self.runner.interrupted)
+        if is_healthy and not self.runner.interrupted.is_set():
             self._catch_up()
         history.is_complete = not self.runner.interrupted.is_set()
 
@@ -268,7 +286,8 @@ class ChaosDriver:
         def tick() -> None:
             self.recorder.follow_logs()
             self.recorder.follow_bounds(self._topic_ids())
-            ledger.consumers.sample(ledger.read_bounds(self._topic_ids()), self._first_fault_s(), self.recorder.now_s())
+            bounds = ledger.read_bounds(self._topic_ids())
+            ledger.stages.on_wait(ledger.consumers.sample(bounds, self._first_fault_s(), self.recorder.now_s()))
 
         while not self._closed.wait(TICK_S):
             self._brokers.call(tick)
@@ -285,7 +304,10 @@ class ChaosDriver:
                 self.recorder.follow_if_grown(name, TopicPartition(topic.id, partition))
 
     def _topic_ids(self) -> dict[str, bytes]:
-        return clients_of(max(self._brokers, key=lambda each: each.fetched_offset)).replicas.topic_ids
+        newest = self._brokers.newest()
+        if newest.is_zk_broker:  # Its replica manager knows only the topics of which it has a replica.
+            return {name: topic.id for name, topic in newest.image.topics_by_name.items()}
+        return clients_of(self._brokers[newest.broker_id]).replicas.topic_ids
 
     def _first_fault_s(self) -> float:
         """Return the time of the first scheduled fault minus `POLL_S_MAX`, or -inf if the schedule is empty.
@@ -402,12 +424,13 @@ class ChaosDriver:
         exited_s: float | None = None,
         directory: Path | None = None,
         planned: Iterable[Rule[Any]] = (),
+        spared: Callable[[], list[str]] = list,
     ) -> ChaosReport:
         """End the chaos run and return its report. If an error has aborted the run, raise that error.
 
         `exited_s` is the time at which the application exited by itself, and `crash` describes its failure. If the
         report has findings, the schedule is saved in `directory`, by default a temporary directory. `planned` has the
-        rules of a fault plan, which must have fired.
+        rules of a fault plan, which must have fired. `spared` returns the problems of Kafka's that rule out a pass.
         """
         self.runner.interrupted.set()
         if self._restarter is not None:
@@ -423,6 +446,7 @@ class ChaosDriver:
         if self._output is not None:
             self._output.read_last()
         self.history.crash = crash
+        self.history.spared = spared()
         self.history.exited_s = exited_s
         self.history.unmet_rules = [repr(each) for each in unmet_rules(planned)]
         if not self.runner.schedule.optional_rules:

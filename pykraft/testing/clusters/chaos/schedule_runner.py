@@ -8,7 +8,7 @@ from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule, Step
 from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
-from pykraft.testing.clusters.chaos.effects import NO_APPLICATION
+from pykraft.testing.clusters.chaos.effects import NO_APPLICATION, NO_MIGRATION
 from pykraft.testing.clusters.chaos.injector import FaultInjector, InjectedFault
 
 _IN_ORDER = (
@@ -32,11 +32,23 @@ class ApplicationSteps(Protocol):
     def wait_until_back(self, interrupted: threading.Event) -> None: ...
 
 
+class MigrationSteps(Protocol):
+    """Carries out the schedule steps that advance a migration or roll it back."""
+
+    @property
+    def is_between_stages(self) -> bool: ...
+
+    def carry_out(self, fault: f.OfMigration, interrupted: threading.Event) -> InjectedFault: ...
+
+    def wait_for_work(self, interrupted: threading.Event) -> bool: ...
+
+
 class ScheduleRunner:
     """Injects each fault of a schedule when it is due. Each gets a thread, because shutdowns and restarts are slow.
 
     A step that does not fit the cluster's current state is skipped. Setting `interrupted` ends `run` early. Steps that
-    act on the `application` run one after the other.
+    act on the `application` run one after the other. The schedule's clock stops at each step of a `migration`, until
+    the application has worked in the present stage and the next one is reached. If either fails, `run` ends early.
 
     The callback `aim` can adjust a fault just before it is injected, or return None to omit the step. The attribute
     `schedule` is updated with the adjusted fault.
@@ -48,12 +60,16 @@ class ScheduleRunner:
         schedule: Schedule,
         aim: Callable[[f.Fault], f.Fault | None] = lambda fault: fault,
         application: ApplicationSteps | None = None,
+        migration: MigrationSteps | None = None,
     ) -> None:
-        """Validate the schedule. Raises FaultError if it needs a missing broker, SASL listener or application."""
+        """Validate the schedule. Raises FaultError if it needs a missing broker, listener, application or migration."""
         self.schedule = schedule
         self.interrupted = threading.Event()
         self._injector, self._aim, self._application = injector, aim, application
+        self._migration = migration
         for fault in schedule.faults:
+            if migration is None and isinstance(fault, f.OfMigration):
+                raise FaultError(f"{schedule.name}: {NO_MIGRATION.format(fault.name)}")
             if application is None and isinstance(fault, f.OfApplication):
                 raise FaultError(f"{schedule.name}: {NO_APPLICATION.format(fault.name)}")
         self._faults: list[InjectedFault] = []
@@ -77,6 +93,11 @@ class ScheduleRunner:
                 return
             self._threads = [each for each in self._threads if each.is_alive()]
             fault = step.fault
+            if isinstance(fault, f.OfMigration) and self._migration is not None:
+                if not self._migrate(self._migration, fault):
+                    return
+                begun_s = real_time.monotonic() - step.at_s
+                continue
             if step.with_transactions is not None and self._injector.effects.targets.has_transactions():
                 fault = step.with_transactions
             if (aimed := self._aim(fault)) is None:
@@ -97,6 +118,12 @@ class ScheduleRunner:
                     self._application.wait_until_back(self.interrupted)
                     begun_s = real_time.monotonic() - step.at_s
         self.interrupted.wait(begun_s + self.schedule.duration_s - real_time.monotonic())
+
+    def _migrate(self, migration: MigrationSteps, fault: f.OfMigration) -> bool:
+        if not migration.wait_for_work(self.interrupted):
+            return False
+        self._faults.append(migration.carry_out(fault, self.interrupted))
+        return not migration.is_between_stages
 
     def _begin(self, fault: f.Fault, restarting: threading.Thread | None) -> None:
         try:
@@ -121,7 +148,8 @@ class ScheduleRunner:
         self._injector.end_all()  # A step that has not taken effect may wait for the end of another.
         self.join()
         self._injector.end_all()
-        self._injector.effects.heal()
+        if self._migration is None or not self._migration.is_between_stages:  # Else it may have no controller.
+            self._injector.effects.heal()
 
 
 def _check_brokers(schedule: Schedule, known: set[int]) -> None:
