@@ -77,7 +77,8 @@ def brokers_from_zookeeper():
     client = zookeeper()
     brokers = [json.loads(client.get(f"/brokers/ids/{each}")[0]) for each in client.get_children("/brokers/ids")]
     if not brokers:
-        fail("no broker is registered in /brokers/ids")
+        fail("/brokers/ids has no brokers")
+    sys.stderr.write(f"found {len(brokers)} brokers\n")
     correct(",".join(each["endpoints"][0].partition("://")[2] for each in brokers))
 
 
