@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 from pykraft.chaos.faults import FAULTS, TEXT_OPTIONS, fault_named, option_meanings, summary
 from pykraft.chaos.faults import kind_named as fault_kind_named
 from pykraft.cli.controller import read_token
-from pykraft.cli.shared.common import DONE, UsageError, add_commands, host_port, json_option
+from pykraft.cli.shared.common import CHECK_FAILED, DONE, UsageError, add_commands, host_port, json_option
 from pykraft.client.control import send
 from pykraft.common.terminal import one_line
 from pykraft.faults.kinds import KINDS, Form, RuleOption, kind_named, options_from_text
@@ -59,8 +59,25 @@ FAULT: Final[dict[str, dict[str, Any]]] = {
 ENDED: Final[dict[str, dict[str, Any]]] = {
     "fault": {"nargs": "?", "type": int, "metavar": "NUMBER", "help": "as printed by `inject` (default: all faults)"}
 }
-BODY: Final = ("broker", "hold", "before")
+STAGE: Final[dict[str, dict[str, Any]]] = {
+    "stage": {"metavar": "STAGE", "help": "quorum, dual-write, kraft-brokers or finalized"},
+}
+OPTIONS: Final[dict[str, dict[str, Any]]] = {
+    "options": {"nargs": "*", "metavar": "OPTION=VALUE", "help": "arguments of the route, with TOML values"}
+}
+OF_BROKER: Final[dict[str, dict[str, Any]]] = {
+    "verb": {"choices": ("kill", "shut_down", "start", "restart"), "help": "restart is for a migration"},
+    "node": {"type": int, "metavar": "ID", "help": "broker id"},
+}
+OF_CONTROLLER: Final[dict[str, dict[str, Any]]] = {
+    "verb": {"choices": ("kill", "stop", "start", "restart"), "help": "restart is for a migration"},
+    "node": {"type": int, "metavar": "ID", "help": "the controller's node id"},
+}
+OF_ZOOKEEPER: Final[dict[str, dict[str, Any]]] = {"verb": {"choices": ("stop", "start"), "help": "what happens"}}
+BODY: Final = ("broker", "hold", "before", "stage")
 """The command-line arguments that are copied into the HTTP request's JSON body under the same names."""
+_TEXTS: Final = {"release": RuleOption(Form.TEXT, "")}
+"""The arguments of routes that stay text, although they look like numbers."""
 COMMANDS: Final = {
     "add": Command("POST /{kind}", "add a fault injection rule", "on Fetch broker=2 delay_s=1.5 times=inf", KIND),
     "inject": Command("POST /inject/{fault}", "begin a fault of `pykraft cluster` by name", "freeze broker=2", FAULT),
@@ -82,6 +99,25 @@ COMMANDS: Final = {
     "migration": Command(
         "POST /migration/{step}", "pause, single-step or resume a ZooKeeper migration", "hold DUAL_WRITE", MIGRATION
     ),
+    "advance": Command(
+        "POST /migration/advance", "migrate a cluster until the end of a stage", "dual-write", STAGE | OPTIONS
+    ),
+    "rollback": Command("POST /migration/rollback", "return a cluster to ZooKeeper mode", "wait_s=60", OPTIONS),
+    "zk-diff": Command(
+        "GET /migration/zk_diff", "print the changes that ZooKeeper lacks, and fail if there are any", "", WAIT
+    ),
+    "zookeeper": Command("POST /zookeeper/{verb}", "stop or start a migration's ZooKeeper", "stop", OF_ZOOKEEPER),
+    "broker": Command(
+        "POST /brokers/{node}/{verb}",
+        "end or start a cluster's broker",
+        "restart 2 mode=migration",
+        OF_BROKER | OPTIONS,
+    ),
+    "controller": Command(
+        "POST /controllers/{node}/{verb}", "end or start a controller", "start 3000", OF_CONTROLLER | OPTIONS
+    ),
+    "leader": Command("GET /leader", "print the active controller", "wait_s=10", WAIT),
+    "kill-leader": Command("POST /kill_leader", "kill the active controller of a quorum, and print it"),
     "reset": Command("POST /reset", "remove rules, holds, requests and events; the metadata stays"),
     "restart": Command("POST /restart", "restart the controller on the same port and data directory"),
 }
@@ -90,8 +126,8 @@ COMMANDS: Final = {
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `pykraft faults`; its subcommands set `func`."""
     parser.description = (
-        "Inject faults into a running controller, inspect its requests and state, and fence brokers. Start the"
-        " controller with --control."
+        "Inject faults into a running controller, inspect its requests and state, and fence brokers, or take a"
+        " cluster through a migration. Start the controller or the cluster with --control."
     )
     parser.epilog = (
         "examples:\n"
@@ -151,18 +187,27 @@ def run(options: argparse.Namespace) -> int:
         body = _fault_options(options.fault, options.words)
     elif options.action == "end" and options.fault is None:
         path = "/faults"
+    elif "options" in given:
+        body |= options_from_text(_TEXTS, _parse_pairs(options.action, options.options))
     elif "words" in given:
         rule_options = kind_named(options.kind).words
         body = options_from_text(
             rule_options, _parse_pairs(options.action, options.words, first=next(iter(rule_options)))
         )
     response = send(options.control, method, path, body, read_token(options.control_token))
+    if options.action == "zk-diff":
+        print(
+            json.dumps(response) if options.json else "\n".join(map(one_line, response["missing"])) or "no difference"
+        )
+        return CHECK_FAILED if response["missing"] else DONE
     for item in response if isinstance(response, list) else [response]:
         if "rule" in item and not options.json:
             print("{rule:<4} {description}: applied to {applied} of {matched}, holds {held}".format(**item))
         elif "fault" in item and not options.json:
             details = filter(None, [item["note"], "" if item["ended_ms"] is None else "ended"])
             print(one_line("; ".join(["{fault:<4} {description}".format(**item), *details])))
+        elif "zookeeper" in item and not options.json:
+            print("; ".join("broker {id} in {mode} mode".format(**each) for each in item["brokers"]))
         elif "mark" in item and not options.json:
             print(item["mark"])
         elif item:

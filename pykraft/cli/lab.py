@@ -6,11 +6,16 @@ import shlex
 import shutil
 import sys
 import tempfile
+from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
+
+lazy import trio
 
 from pykraft.broker.mode import BROKER_MODES, is_zookeeper_mode
+from pykraft.cli.cluster import like_kafka_option, log_warnings, topic_option
+from pykraft.cli.controller import key_value
 from pykraft.cli.shared.common import (
     CANNOT_RUN,
     CHECK_FAILED,
@@ -34,6 +39,8 @@ from pykraft.lab.quorum import PYKRAFT
 from pykraft.lab.security import PROTOCOLS
 from pykraft.rehearsal.lab_migrate.lab_migration import LabMigration, Settings
 from pykraft.rehearsal.lab_migrate.view import View, make_view
+lazy from pykraft.cli.cluster.output import Output
+lazy from pykraft.cli.lab_control import serve
 
 KAFKA: Final = "kafka"
 SUBCOMMANDS: Final = {
@@ -98,8 +105,13 @@ def add_migrate(parser: argparse.ArgumentParser) -> None:
 
 def add_up(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `pykraft lab up`."""
+    parser.description = (
+        "Start a cluster of real Kafka, and leave it running. With --mode zookeeper and --control, the command stays"
+        " until SIGTERM or SIGINT instead, and has the output and the routes of `pykraft cluster --mode zookeeper`."
+    )
     parser.epilog = (
-        "examples:\n  pykraft lab up --release 4.4.0 --brokers 1\n  pykraft lab up --controllers pykraft,3.9.1,4.4.0"
+        "examples:\n  pykraft lab up --release 4.4.0 --brokers 1\n  pykraft lab up --controllers pykraft,3.9.1,4.4.0\n"
+        "  pykraft lab up --mode zookeeper --control 127.0.0.1:8080 --topic orders:6:3 --controllers kafka"
     )
     option = parser.add_argument
     option(
@@ -116,9 +128,20 @@ def add_up(parser: argparse.ArgumentParser) -> None:
         "--control",
         type=host_port,
         metavar="HOST:PORT",
-        help="serve the pykraft controller's control interface here, for `pykraft faults`",
+        help="serve the control interface of the pykraft controller, or of the migration, for `pykraft faults`",
     )
     json_option(parser)
+    migration: Any = parser.add_argument_group("with --mode zookeeper and --control")
+    topic_option(migration)
+    like_kafka_option(migration)
+    migration.add_argument(
+        "--override",
+        action="append",
+        default=[],
+        metavar="KEY=VALUE",
+        type=key_value,
+        help="set one of Kafka's settings on the brokers; can be repeated",
+    )
     parser.set_defaults(func=run_up)
 
 
@@ -229,15 +252,11 @@ def _leave_running(lab: Lab, *, as_json: bool = False) -> str:
 
     Unless `as_json` is set, the summary ends with the command that stops the cluster.
     """
-    settings = up.connection_settings(lab)
-    nodes = [
-        {"name": node.name, "pid": node.process.pid, "address": node.address, "log": str(node.process.log)}
-        for node in lab.nodes.values()
-        if node.is_running
-    ]
+    settings, summary = up.connection_settings(lab), up.summary(lab)
     state.leave_running(lab)
     if as_json:
-        return json.dumps({**settings, "folder": str(lab.folder), "nodes": nodes}, indent=1)
+        return json.dumps(summary, indent=1)
+    nodes = summary["nodes"]
     processes = table((node["name"], f"pid {node['pid']}", node["address"], f"log {node['log']}") for node in nodes)
     stop = f"to stop the cluster: pykraft lab down --data {shlex.quote(str(lab.folder))}"
     return "\n".join([*map("=".join, settings.items()), processes, stop])
@@ -280,16 +299,23 @@ def _migrate(options: argparse.Namespace, settings: Settings, view: View, direct
 def run_up(options: argparse.Namespace) -> int:
     """Start a cluster, leave it running, and print how to connect."""
     has_zookeeper, controllers = is_zookeeper_mode(options.mode), _implementations(options, options.release)
-    given = {"--faults": options.faults and options.faults.absolute(), "--control": options.control}
-    arguments = tuple(f"{flag}={value}" for flag, value in given.items() if value is not None)
-    if arguments and (has_zookeeper or controllers != (PYKRAFT,)):
-        raise UsageError("--faults and --control need a single pykraft controller: remove --controllers and --mode")
-    if options.faults is not None:
-        check_plan(options.faults)
     if has_zookeeper and jars.has_no_zookeeper(options.release):
         raise UsageError(f"Kafka {options.release} has no ZooKeeper mode: use --release 3.9 or earlier")
+    check_plan(options.faults)
+    if has_zookeeper and options.control is not None:
+        return _serve_migration(options, controllers)
+    if options.topic or options.override or options.like_kafka is not None:
+        raise UsageError("--topic, --override and --like-kafka are for a migration: add --mode zookeeper and --control")
+    given = {"--faults": options.faults and options.faults.absolute(), "--control": options.control}
+    arguments = tuple(f"{flag}={value}" for flag, value in given.items() if value is not None)
+    if arguments and has_zookeeper:
+        raise UsageError("--faults needs a controller, which ZooKeeper mode has only in a migration: add --control")
+    if arguments and controllers != (PYKRAFT,):
+        raise UsageError("--faults and --control need a single pykraft controller: remove --controllers")
     if has_zookeeper and controllers != (PYKRAFT,):
-        say("warning: --controllers has no effect in ZooKeeper mode, which starts no KRaft controller")
+        say(
+            "warning: --controllers has no effect in ZooKeeper mode, which starts no KRaft controller without --control"
+        )
     prepare_all([each for each in (options.release, *controllers) if each != PYKRAFT], say)
     with Lab(_new_directory(options.data), options.release, security=options.security) as lab:
         say(f"starting {'ZooKeeper' if has_zookeeper else 'controllers'} and brokers")
@@ -298,6 +324,24 @@ def run_up(options: argparse.Namespace) -> int:
         else:
             up.start_kraft_cluster(lab, options.brokers, controllers, arguments)
         print(_leave_running(lab, as_json=options.json))
+    return DONE
+
+
+def _serve_migration(options: argparse.Namespace, controllers: tuple[str, ...]) -> int:
+    """Run ZooKeeper-mode brokers and the routes that migrate them, until SIGTERM or SIGINT."""
+    controller, *others = dict.fromkeys(controllers)
+    if others:
+        raise UsageError(f"--controllers has {controller} and {others[0]}: the controllers of a migration are alike")
+    if controller != PYKRAFT and (options.faults is not None or options.like_kafka is not None):
+        raise UsageError("--faults and --like-kafka are for pykraft's controllers: remove them, or --controllers")
+    releases.require_migratable([options.release], [] if controller == PYKRAFT else [controller])
+    prepare_all([each for each in (options.release, controller) if each != PYKRAFT], say)
+    log_warnings()
+    directory = _new_directory(options.data)
+    with closing(Output(sys.stdout.buffer, as_json=options.json)) as emit:
+        trio.run(serve, options, controller, directory, emit)
+    if options.data is None:
+        shutil.rmtree(directory)
     return DONE
 
 

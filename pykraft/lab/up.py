@@ -1,6 +1,7 @@
 """Starts the ready-made clusters of `pykraft lab up`."""
 
 from collections.abc import Iterable, Sequence
+from typing import Any
 
 from pykraft.lab import jars, releases
 from pykraft.lab.cluster import Lab, new_cluster_id
@@ -34,6 +35,16 @@ def connection_settings(lab: Lab) -> dict[str, str]:
         "bootstrap.servers": ",".join(node.address for name, node in lab.nodes.items() if name.startswith("broker-")),
         **control_settings(lab.nodes.values()),
     }
+
+
+def summary(lab: Lab) -> dict[str, Any]:
+    """Return what `pykraft lab up --json` prints: the connection settings, the directory and the running nodes."""
+    nodes = [
+        {"name": node.name, "pid": node.process.pid, "address": node.address, "log": str(node.process.log)}
+        for node in lab.nodes.values()
+        if node.is_running
+    ]
+    return {**connection_settings(lab), "folder": str(lab.folder), "nodes": nodes}
 
 
 def control_settings(nodes: Iterable[Node]) -> dict[str, str]:

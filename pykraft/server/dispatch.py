@@ -60,7 +60,7 @@ async def handle_request(services: Services, request: KafkaRequest, connection: 
     requester = connection.requester(header.client_id)
     if connection.login is not None and (error := connection.check_authenticated(key, services.now_ms())):
         request = replace(request, error=error)
-    versions = services.apis.get(key)
+    versions = services.apis.get(key) or services.unlisted_apis.get(key)
     if versions is None:
         raise BadRequestError(f"{key.name} is not offered on a controller listener; send it to a broker")
     if not versions[0] <= version <= versions[1] and key is not ApiKey.API_VERSIONS:

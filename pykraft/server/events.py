@@ -6,7 +6,8 @@ Each has its own writer thread, so that a slow or stopped reader does not block 
 import logging
 import queue
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from io import BufferedIOBase
 from typing import BinaryIO, Final, Literal, NamedTuple, Protocol
 
@@ -115,6 +116,30 @@ class Emit(Protocol):
     """Reports an event: `emit("leader", epoch=3)`."""
 
     def __call__(self, event: str, **fields: object) -> None: ...
+
+
+class AfterReady:
+    """Passes a cluster's events on between its own event `ready` and its end.
+
+    Programs read the addresses from the first line, and from no other, so a controller's `ready` is dropped.
+    """
+
+    def __init__(self, emit: Emit) -> None:
+        self._emit, self._is_ready = emit, False
+
+    def __call__(self, event: str, **fields: object) -> None:
+        if self._is_ready and event != "ready":
+            self._emit(event, **fields)
+
+    @contextmanager
+    def ready(self, **fields: object) -> Iterator[None]:
+        """Emit the cluster's `ready`, and the other events during the block."""
+        self._emit("ready", **fields)
+        self._is_ready = True
+        try:
+            yield
+        finally:
+            self._is_ready = False
 
 
 def with_ready(emit: Emit, **more: str) -> Emit:

@@ -155,6 +155,8 @@ class Services(msgspec.Struct, frozen=True):
     gate: Gate
     refusals: JoinFailureReporter | None = None
     features: FinalizedFeatures = msgspec.field(default_factory=FinalizedFeatures)
+    unlisted_apis: Mapping[ApiKey, tuple[int, int]] = frozendict()
+    """The APIs that have a handler although ApiVersions does not offer them, for clients that send them anyway."""
     logged_warnings: set[str] = msgspec.field(default_factory=set)
     """The warnings that this node has logged, of those that it logs only once."""
 

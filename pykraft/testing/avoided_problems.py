@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
+from pykraft.common.terminal import one_line
 from pykraft.common.wording import some
 lazy from pykraft.core.controller.migration_differences import Difference
 
@@ -35,6 +36,21 @@ def watching_for_failures(folder: Path) -> Iterator[None]:
         yield
     finally:
         _watched.remove(folder)
+
+
+def failures() -> list[str]:
+    """Return the descriptions of the avoided problems that fail the test."""
+    return [f"{problem}: {text}" for problem, text in _failures.copy().items()]
+
+
+def verdict(problems: Iterable[str], like_kafka: str, not_like_kafka: str) -> str:
+    """Explain why these problems fail a test. The other arguments spell the two values of the option `like_kafka`."""
+    advice = (
+        f"If you will migrate with Kafka's controller, give {like_kafka} to see the problem. If this test is about"
+        f" pykraft's controller, give {not_like_kafka}."
+    )
+    lines = ["pykraft has spared this test a problem of Kafka's controller:", *problems, advice]
+    return "\n".join(map(one_line, lines))
 
 
 def take_failures() -> list[str]:

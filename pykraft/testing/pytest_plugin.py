@@ -514,12 +514,7 @@ def pytest_runtest_teardown() -> None:
 
 def _fail_for_avoided_problems() -> None:
     if problems := avoided_problems.take_failures():
-        advice = (
-            "If you will migrate with Kafka's controller, give like_kafka=True to see the problem. If this test is"
-            " about pykraft's controller, give like_kafka=False."
-        )
-        lines = ["pykraft has spared this test a problem of Kafka's controller:", *problems, advice]
-        pytest.fail("\n".join(map(one_line, lines)), pytrace=False)
+        pytest.fail(avoided_problems.verdict(problems, "like_kafka=True", "like_kafka=False"), pytrace=False)
 
 
 @pytest.hookimpl(hookwrapper=True, specname="pytest_runtest_teardown")

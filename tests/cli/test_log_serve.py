@@ -50,6 +50,10 @@ def test_a_paused_replay_can_be_advanced_over_http_and_supports_the_faults_journ
             assert post(ready, "/replay/step", {})["changes"][0]["topic"] == "orders"
             found = post(ready, "/replay/advance", {"until": {"broker": 15, "kind": "broker-fenced"}, "wait_for": [99]})
             assert (found["offset"], found["changes"][-1]["text"]) == (210, "Broker 15 fenced")
+            assert post(ready, "/replay/advance", {"broker": 16, "kind": "broker-unfenced"})["offset"] == 228
+            found = post(ready, "/replay/advance", {"topic": "audit.log", "partition": 1})
+            assert found["changes"][-1]["text"].startswith("audit.log-1: in sync")
+            assert post(ready, "/replay/advance", {"until": 400, "topic": "orders"}) == 400
             while json.loads(replay.line())["event"] != "broker_registered":
                 pass
         assert [post(ready, "/replay/advance", {"until": each}) for each in (5, {"topi": "a"})] == [409, 400]

@@ -1,6 +1,7 @@
 """The Go and Java examples pass with pykraft installed from its wheel, and fail when their fault is taken out.
 
-Each language builds once: the example as printed, beside a copy of its tests without the faults.
+Each language builds once: the example as printed, beside a copy of its tests without the faults. The Go test of
+a migration is in test_migration_recipes.py.
 """
 
 import json
@@ -37,7 +38,7 @@ def without_faults(source):
 
 @pytest.mark.skipif(shutil.which("go") is None, reason="Go is not installed")
 def test_the_go_example_passes_with_its_faults_and_fails_without_them(environment, tmp_path):
-    project = shutil.copytree(EXAMPLES / "go", tmp_path / "go")
+    project = shutil.copytree(EXAMPLES / "go", tmp_path / "go", ignore=shutil.ignore_patterns("migration_test.go"))
     copy = without_faults(project / "broker_test.go").replace("func Test", "func TestWithoutFault")
     (project / "without_faults_test.go").write_text(copy.replace("startBroker", "startAnotherBroker"))
     # With an empty cache, most of the time goes into compiling net/http, which is quicker without optimization.
@@ -82,6 +83,7 @@ def test_the_java_example_passes_with_its_faults_and_fails_without_them(environm
     assert verdicts == {
         "example.BrokerTest.retriesItsRegistration": [],
         "example.BrokerTest.findsTheNextLeader": [],
+        "example.MigrationTest.ordersSurviveAMigration": [],
         "example.WithoutFaultTest.retriesItsRegistration": ["rejected registrations"],
         "example.WithoutFaultTest.findsTheNextLeader": ["dead controllers"],
     }, output

@@ -243,3 +243,18 @@ def test_an_unreadable_lab_json_is_rejected_and_kept(content: str, message: str,
     assert run("down", "--data", str(tmp_path)) == 2
     assert message in capsys.readouterr().err
     assert (tmp_path / "lab.json").read_text() == content
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("--topic orders", "add --mode zookeeper and --control"),
+        ("--mode zk --no-like-kafka", "add --mode zookeeper and --control"),
+        ("--mode zk --control 127.0.0.1:0 --controllers pykraft,kafka", "the controllers of a migration are alike"),
+        ("--mode zk --control 127.0.0.1:0 --controllers kafka --like-kafka", "are for pykraft's controllers"),
+        ("--mode zk --control 127.0.0.1:0 --controllers 4.0", "has no ZooKeeper support"),
+    ],
+)
+def test_lab_up_refuses_what_a_migration_cannot_have_before_it_starts_anything(words, message, capsys) -> None:
+    assert run("up", *words.split()) == 2
+    assert message in capsys.readouterr().err

@@ -6,10 +6,12 @@ import pytest
 from confluent_kafka import KafkaError
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from pykraft.broker.registry import handled_apis
+from pykraft.broker.unsupported import REJECTED_APIS
 from pykraft.conformance.endpoint.messages import message
 from pykraft.lab import tools
 from pykraft.lab.admin import AdminShell
-from pykraft.protocol.api import ApiKey
+from pykraft.protocol.api import ApiKey, release_apis
 from pykraft.protocol.errors import ErrorCode
 from pykraft.testing import EXAMPLE_LOG, controller, replay, simulated_brokers
 from tests.testing.migration.twins import ask, set_acl, set_quota
@@ -45,6 +47,21 @@ def test_after_each_replay_step_an_admin_client_sees_the_current_partitions_and_
     r.restart()
     missing = ask(r.bootstrap_servers, message(ApiKey.METADATA, topics=[{"name": "new"}]), 9)
     assert missing.topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+def test_a_request_for_what_a_log_lacks_gets_an_error_and_a_warning_that_says_so(kraft_replay, caplog):
+    r = kraft_replay(EXAMPLE_LOG)
+    listed = {each.api_key for each in ask(r.bootstrap_servers, message(ApiKey.API_VERSIONS), 0).api_keys}
+    specs, logins = release_apis("3.9.1"), {ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE}
+    unlisted = (handled_apis().keys() & specs.keys()) - listed - logins - set(REJECTED_APIS)
+    assert unlisted >= {ApiKey.LIST_OFFSETS, ApiKey.LIST_GROUPS, ApiKey.DESCRIBE_LOG_DIRS}
+    for key in unlisted:
+        fields = {"acks": 1} if key is ApiKey.PRODUCE else {}
+        ask(r.bootstrap_servers, message(key, **fields), specs[key].max_version)
+    assert len([each for each in caplog.messages if "pykraft cluster --from-log" in each]) == len(unlisted)
+    offsets = message(ApiKey.LIST_OFFSETS, topics=[{"name": "orders", "partitions": [{"partition_index": 0}]}])
+    assert ask(r.bootstrap_servers, offsets, 7).topics[0].partitions[0].error_code == ErrorCode.UNSUPPORTED_VERSION
+    assert ask(r.bootstrap_servers, message(ApiKey.LIST_GROUPS), 4).error_code == ErrorCode.UNSUPPORTED_VERSION
 
 
 def test_every_offered_api_is_served(kraft_replay, caplog):

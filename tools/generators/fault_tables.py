@@ -9,6 +9,7 @@ from pykraft.chaos import faults
 from pykraft.chaos.schedule import load_schedule, shipped_names
 from pykraft.faults.kinds import KINDS, ON, RuleOptions
 from pykraft.testing.http.brokers import BROKERS
+from pykraft.testing.http.migration import DRIVING
 from pykraft.testing.http.records import RECORDS
 from pykraft.testing.http.replay import REPLAY
 from pykraft.testing.http.routes import Route
@@ -40,10 +41,11 @@ def render_options(page: str) -> str:
 
 
 def render_routes(page: str) -> str:
-    """Return `page` with regenerated tables of a controller's HTTP routes."""
+    """Return `page` with regenerated tables of the HTTP routes of a controller and of a migration."""
     tables = (
         f"### {routes.title}\n\n{table('route | arguments | effect', map(_route, routes))}" for routes in all_tables()
     )
+    page = page_parts.put(page, "migration", table("route | arguments | effect", map(_route, DRIVING)))
     return page_parts.put(page, "requests", "\n\n".join(tables))
 
 

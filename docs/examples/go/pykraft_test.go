@@ -8,7 +8,9 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
+	"slices"
 	"syscall"
 	"testing"
 )
@@ -16,11 +18,14 @@ import (
 // JSON is the body of a request to the control interface.
 type JSON = map[string]any
 
-// Pykraft is a process with one or more controllers.
+// Pykraft is a process with one or more controllers, or with a cluster to migrate.
 type Pykraft struct {
 	ClusterID string `json:"cluster_id"`
 	Control   string `json:"control"`
-	t         testing.TB
+	// The addresses of a cluster to migrate.
+	BootstrapServers string `json:"bootstrap_servers"`
+	ZooKeeper        string `json:"zookeeper"`
+	t                testing.TB
 }
 
 // Start runs `pykraft controller` with further options until the test ends.
@@ -28,7 +33,22 @@ type Pykraft struct {
 func Start(t testing.TB, options ...string) *Pykraft {
 	t.Helper()
 	arguments := []string{"controller", "--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", t.TempDir()}
-	command := exec.Command("pykraft", append(arguments, options...)...)
+	return start(t, append(arguments, options...))
+}
+
+// StartMigration runs a simulated ZooKeeper-mode cluster in the same way, or a real one if $REAL_KAFKA is set.
+func StartMigration(t testing.TB, options ...string) *Pykraft {
+	t.Helper()
+	cluster := []string{"cluster", "--port", "0"}
+	if os.Getenv("REAL_KAFKA") != "" {
+		cluster = []string{"lab", "up"}
+	}
+	return start(t, slices.Concat(cluster, []string{"--mode", "zookeeper", "--control", "127.0.0.1:0", "--json"}, options))
+}
+
+func start(t testing.TB, arguments []string) *Pykraft {
+	t.Helper()
+	command := exec.Command("pykraft", arguments...)
 	var log bytes.Buffer
 	command.Stderr = &log
 	stdout, err := command.StdoutPipe()

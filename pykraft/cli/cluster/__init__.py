@@ -64,12 +64,7 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
         help="with zookeeper, begin with ZooKeeper and ZooKeeper-mode brokers of 3.4 to 3.9, for a migration to KRaft"
         " (default: kraft)",
     )
-    option(
-        "--like-kafka",
-        action=argparse.BooleanOptionalAction,
-        help="whether the controllers of a migration have the known problems of Kafka's (default: they avoid them, and"
-        " the check fails if the test was spared one)",
-    )
+    like_kafka_option(parser)
     option(
         "--zookeeper-port",
         type=int,
@@ -130,14 +125,7 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
         metavar="RACK,…",
         help="the brokers' racks, assigned round-robin",
     )
-    option(
-        "--topic",
-        action="append",
-        default=[],
-        type=_topic,
-        metavar="NAME[:PARTITIONS[:REPLICAS]]",
-        help="create a topic; can be repeated (defaults: num.partitions and default.replication.factor)",
-    )
+    topic_option(parser)
     option(
         "--security",
         type=str.lower,
@@ -204,6 +192,28 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
     )
 
 
+def like_kafka_option(parser: argparse.ArgumentParser) -> None:
+    """Add --like-kafka and --no-like-kafka. Without either, the value is None."""
+    parser.add_argument(
+        "--like-kafka",
+        action=argparse.BooleanOptionalAction,
+        help="whether pykraft's controllers have the known problems of Kafka's in a migration (default: they avoid"
+        " them, and GET /check fails if the test was spared one)",
+    )
+
+
+def topic_option(parser: argparse.ArgumentParser) -> None:
+    """Add --topic."""
+    parser.add_argument(
+        "--topic",
+        action="append",
+        default=[],
+        type=_topic,
+        metavar="NAME[:PARTITIONS[:REPLICAS]]",
+        help="create a topic; can be repeated (defaults: num.partitions and default.replication.factor)",
+    )
+
+
 def _numbers(text: str) -> list[int]:
     try:
         return [int(each) for each in text.split(",")]
@@ -238,12 +248,17 @@ def prepare(options: argparse.Namespace) -> None:
     if options.port is None:
         options.port = 0 if "listeners" in dict(options.override) else options.default_port
     favour_event_loop()
-    set_up_logging()
-    if "PYKRAFT_LOG" not in os.environ:
-        logging.getLogger("pykraft").setLevel(logging.WARNING)  # The controller's log would bury the addresses.
+    log_warnings()
     if options.has_zookeeper:
         prepare_migration(options)
     options.shape = None if options.has_zookeeper else shape_of(options)
+
+
+def log_warnings() -> None:
+    """Log only warnings and errors unless PYKRAFT_LOG is set, since the controller's log would bury the addresses."""
+    set_up_logging()
+    if "PYKRAFT_LOG" not in os.environ:
+        logging.getLogger("pykraft").setLevel(logging.WARNING)
 
 
 def run(options: argparse.Namespace) -> int:

@@ -7,7 +7,12 @@ from pykraft.cli.shared.common import table
 from pykraft.common.terminal import one_line
 from pykraft.server.events import EVENTS_QUEUED_MAX, EventWriter, LineWriter
 
-_LABELS: Final = {"control": "control interface", "control_token": "control token", "ui": "web page"}
+_LABELS: Final = {
+    "control": "control interface",
+    "control_token": "control token",
+    "ui": "web page",
+    "folder": "data and logs",
+}
 _HEADINGS: Final = {
     "java": "Java, also in {}:",
     "librdkafka": "librdkafka, confluent-kafka and kcat, also in {}:",
@@ -46,7 +51,9 @@ def _how_to_connect(ready: Mapping[str, Any]) -> str:
         *([("topics", ", ".join(ready["topics"]))] if ready["topics"] else []),
         *((label, ready[name]) for name, label in _LABELS.items() if name in ready),
     ]
-    text = f"The cluster is ready. Ctrl-C ends it and discards its records.\n{table(rows)}"
+    text = (
+        f"The cluster is ready. Ctrl-C ends it{' and discards its records' * ('folder' not in ready)}.\n{table(rows)}"
+    )
     for client, settings in ready.get("client_settings", {}).items():
         text += f"\n{_HEADINGS[client].format(ready['client_files'].get(client))}"
         line = "\n  {}={!r}," if client == "kafka-python" else "\n  {}={}"

@@ -16,7 +16,7 @@ from pykraft.config.properties import properties_text
 from pykraft.faults.plan import check_plan, planned_rules
 from pykraft.journal.file import JournalFile
 from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
-from pykraft.server.events import Emit
+from pykraft.server.events import AfterReady, Emit
 from pykraft.server.node import Node
 from pykraft.testing.clusters.client_calls import faults_of
 from pykraft.testing.clusters.cluster_handle import Cluster
@@ -83,30 +83,21 @@ async def _run(
     emit: Emit,
     on_start: Callable[[Node], None] | None = None,
 ) -> None:
-    is_ready = False
-
-    def emit_after_ready(event: str, **fields: object) -> None:
-        if is_ready and event != "ready":  # Programs read the addresses from the first line, and from no other.
-            emit(event, **fields)
+    events = AfterReady(emit)
 
     async def announce_and_use(cluster: AnyCluster, ready: Mapping[str, object]) -> None:
-        nonlocal is_ready
-        emit("ready", **ready, topics=[each.name for each in options.topic])
-        is_ready = True
-        try:
+        with events.ready(**ready, topics=[each.name for each in options.topic]):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_check, cluster)
                 await use(cluster)
                 nursery.cancel_scope.cancel()
-        finally:
-            is_ready = False
 
     control = options.control and await open_control(ControlSettings(options.control.host, options.control.port, token))
     if options.has_zookeeper:
-        start = zookeeper_cluster(options, directory, journal, emit_after_ready, on_start)
+        start = zookeeper_cluster(options, directory, journal, events, on_start)
         await run_migration(start, control, options.faults, announce_and_use)
     else:
-        cluster = _assemble(options, directory, journal, emit_after_ready, on_start)
+        cluster = _assemble(options, directory, journal, events, on_start)
         await _run_kraft(cluster, options, directory, control, announce_and_use)
 
 

@@ -2,7 +2,7 @@
 
 import argparse
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import Final, cast
 
@@ -21,7 +21,7 @@ from pykraft.testing.controllers.quorum_handle import QUICK, Quorum
 from pykraft.testing.migration.handle import KafkaMigration
 from pykraft.testing.migration.layout import kafka_settings, layout_of
 from pykraft.testing.migration.origin import Origin, add_topics, empty_cluster, read_dump
-from pykraft.testing.migration.serving import Serving
+from pykraft.testing.migration.serving import Reporting, Serving
 from pykraft.testing.migration.start import simulated_migration
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
@@ -106,32 +106,34 @@ def zookeeper_cluster(
         options.advertised_host,
         options.bootstrap_port,
         options.max_stored_bytes,
-        journal,
-        emit,
-        on_start,
+        Reporting(journal, emit, on_start),
     )
     _check_ports(serving, options.zookeeper_port)
     origin.zookeeper.host, origin.zookeeper.port = options.host, options.zookeeper_port
-    watching = avoided_problems.watching_for_failures(directory) if options.like_kafka is None else nullcontext()
-    with watching, simulated_migration(directory, layout, serving) as migration:
-        ready = {
-            "bootstrap_servers": migration.bootstrap_servers,
-            "zookeeper": _advertised(origin.zookeeper, options.advertised_host),
-            "listeners": {"PLAINTEXT": migration.bootstrap_servers},
-            "cluster_id": origin.cluster_id,
-            "brokers": [
-                {"id": each.broker_id, "address": each.address, "rack": origin.racks.get(each.broker_id)}
-                for each in migration.brokers
-            ],
-            "voters": cast("Quorum", migration.controller).voters,
-            "down": [],
-            "left_out": origin.left_out,
-        }
-        try:
-            yield migration, ready
-        finally:
-            for handle in (migration.controller, *migration.controller.controllers.values()):
-                handle.rules.clear()  # A command only warns of rules that never fired.
+    with watching_for_spared_problems(options, directory), simulated_migration(directory, layout, serving) as migration:
+        yield migration, described(migration, origin, _advertised(origin.zookeeper, options.advertised_host))
+
+
+def watching_for_spared_problems(options: argparse.Namespace, directory: Path) -> AbstractContextManager[None]:
+    """Note during a block the problems that fail a test. As in the fixture, none does if the user has chosen."""
+    return avoided_problems.watching_for_failures(directory) if options.like_kafka is None else nullcontext()
+
+
+def described(migration: KafkaMigration, origin: Origin, zookeeper: str) -> dict[str, object]:
+    """Return the fields of the event `ready`, which are the same for simulated and for real brokers."""
+    return {
+        "bootstrap_servers": migration.bootstrap_servers,
+        "zookeeper": zookeeper,
+        "listeners": {"PLAINTEXT": migration.bootstrap_servers},
+        "cluster_id": origin.cluster_id,
+        "brokers": [
+            {"id": each.broker_id, "address": each.address, "rack": origin.racks.get(each.broker_id)}
+            for each in migration.brokers
+        ],
+        "voters": cast("Quorum", migration.controller).voters,
+        "down": [],
+        "left_out": origin.left_out,
+    }
 
 
 def _check_ports(serving: Serving, zookeeper_port: int) -> None:

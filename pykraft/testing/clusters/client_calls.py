@@ -265,3 +265,8 @@ class ClientCalls(Explained, ABC):
 def faults_of(handle: ClientCalls) -> ClusterFaults:
     """Return the faults and chaos runs behind the handle of a cluster or a migration, for pykraft's own code."""
     return handle._with_clients().faults  # noqa: SLF001 - hidden from users, not from this module
+
+
+def brokers_of(handle: ClientCalls) -> ClusterBrokers:
+    """Return the simulated brokers of a cluster or a migration, for pykraft's own code. Raises FaultError."""
+    return handle._with_clients().brokers  # noqa: SLF001 - hidden from users, not from this module

@@ -7,11 +7,11 @@ import msgspec
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.chaos.faults import FAULTS, Fault, summary
-from pykraft.faults.errors import FaultError
 from pykraft.server.http import HttpError
+from pykraft.testing.clusters.client_calls import brokers_of
 from pykraft.testing.clusters.cluster_handle import Cluster
 from pykraft.testing.http import responses
-from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
+from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about, not_found
 lazy from pykraft.testing.clusters.chaos.injector import InjectedFault
 
 BROKERS: Final = Routes("Brokers of pykraft cluster")
@@ -210,10 +210,9 @@ def _fault_state(fault: InjectedFault) -> FaultState:
 
 
 def _numbered(cluster: Cluster, arguments: OneBroker) -> SimulatedBroker:
-    try:
-        return cluster.broker(arguments.broker)
-    except FaultError as error:
-        raise HttpError(HTTPStatus.NOT_FOUND, str(error)) from None
+    brokers = brokers_of(cluster)
+    with not_found():
+        return brokers[arguments.broker]
 
 
 def _state(broker: SimulatedBroker) -> BrokerProcess:

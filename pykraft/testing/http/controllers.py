@@ -1,7 +1,7 @@
 """The routes that kill, start and partition controllers, and that pause their migration."""
 
 from http import HTTPStatus
-from typing import Annotated, Final
+from typing import Annotated, Final, cast
 
 from pykraft.faults.errors import FaultError
 from pykraft.faults.migration import STATES
@@ -68,20 +68,20 @@ def restart(handle: Controller | Quorum, arguments: Arguments) -> responses.Iden
 @CONTROLLERS.add("GET /controllers", example={"running": True}, arguments=filters(responses.Controller))
 async def list_controllers(handle: Controller | Quorum, arguments: Waiting, given: Given) -> list[responses.Controller]:
     """List the controllers of this process."""
-    return await polled(lambda: [_state(each) for each in handle.controllers.values()], arguments, given)
+    return await polled(lambda: [controller_state(each) for each in handle.controllers.values()], arguments, given)
 
 
 @CONTROLLERS.add("GET /leader", example={"wait_s": 10})
 def wait_leader(handle: Controller | Quorum, arguments: LeaderWait) -> responses.Controller:
     """Return the active controller. With `other_than`, wait until a different controller is active."""
     old = None if arguments.other_than is None else _numbered(handle, arguments.other_than)
-    return _state(_quorum(handle).wait_leader(other_than=old, timeout_s=arguments.wait_s))
+    return controller_state(_quorum(handle).wait_leader(other_than=old, timeout_s=arguments.wait_s))
 
 
 @CONTROLLERS.add("POST /kill_leader")
 def kill_leader(handle: Handle, arguments: Arguments) -> responses.Controller:
     """Kill the active controller as SIGKILL would, and return it."""
-    return _state(_quorum(handle).kill_leader())
+    return controller_state(_quorum(handle).kill_leader())
 
 
 @CONTROLLERS.add("POST /controllers/{node_id}/kill", example={"node_id": 1})
@@ -119,7 +119,8 @@ def heal(handle: Handle, arguments: Arguments) -> None:
     _quorum(handle).heal()
 
 
-def _state(controller: Controller) -> responses.Controller:
+def controller_state(controller: Controller) -> responses.Controller:
+    """Describe a controller."""
     return {
         "node_id": controller.node_id,
         "listener": controller.address,
@@ -136,9 +137,9 @@ def _numbered(handle: Controller | Quorum, node_id: int) -> Controller:
 
 
 def _quorum(handle: Handle) -> Quorum:
-    if not isinstance(handle, Quorum):
+    if isinstance(handle, Controller):
         raise FaultError("this process runs one controller: start a quorum with --controllers 3")
-    return handle
+    return cast("Quorum", handle)
 
 
 @MIGRATION.add("GET /migration")

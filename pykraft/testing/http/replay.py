@@ -46,6 +46,11 @@ class Advance(Step):
         int | str | Subject | None,
         about("an offset, a time, or an object that selects a change by topic, partition, broker, config and kind"),
     ] = None
+    topic: Annotated[str | None, about("stop at the first change of this topic")] = None
+    partition: Annotated[Int32 | None, about("stop at the first change of this partition of the topic")] = None
+    broker: Annotated[Int32 | None, about("stop at the first change of this broker")] = None
+    config: Annotated[str | None, about("stop at the first change of this config")] = None
+    kind: Annotated[str | None, about("stop at the first change of this kind, such as `broker-fenced`")] = None
     pace: Annotated[float | None, about("a multiple of the recorded speed; default: at once")] = None
 
 
@@ -61,12 +66,14 @@ def step_replay(replay: Replay, arguments: Step) -> Progress:
     return _progress(replay, replay.step(wait_for=arguments.wait_for, timeout_s=arguments.wait_s))
 
 
-@REPLAY.add("POST /replay/advance", example={"until": {"topic": "orders"}})
+@REPLAY.add("POST /replay/advance", example={"topic": "orders"})
 def advance_replay(replay: Replay, arguments: Advance) -> Progress:
-    """Advance the replay through `until`, or to the end of the log."""
+    """Advance the replay through `until` or the first change that matches the filters; by default to the end."""
     until = msgspec.structs.asdict(arguments.until) if isinstance(arguments.until, Subject) else arguments.until
     pace = float("inf") if arguments.pace is None else arguments.pace
-    return _progress(replay, replay.play(pace, until, wait_for=arguments.wait_for, timeout_s=arguments.wait_s))
+    subject = {name: value for name in Subject.__struct_fields__ if (value := getattr(arguments, name)) is not None}
+    changes = replay.play(pace, until, wait_for=arguments.wait_for, timeout_s=arguments.wait_s, **subject)
+    return _progress(replay, changes)
 
 
 def _progress(replay: Replay, changes: list[Change]) -> Progress:

@@ -6,7 +6,8 @@ the documentation are all derived from the function's annotations and docstring.
 
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from http import HTTPStatus
 from typing import Annotated, Any, Final, get_type_hints
@@ -60,6 +61,15 @@ def about(description: str, *examples: object, words: Iterable[str] = ()) -> Met
     return Meta(description=description, examples=list(examples) or None, extra_json_schema=extra)
 
 
+@contextmanager
+def not_found() -> Iterator[None]:
+    """Turn the FaultError of a block that looks up a node into the status 404."""
+    try:
+        yield
+    except FaultError as error:
+        raise HttpError(HTTPStatus.NOT_FOUND, str(error)) from None
+
+
 @dataclass(frozen=True)
 class Route:
     """An HTTP method and a path such as `/rules/{rule}`, with the handler function. `example` has sample arguments."""
@@ -72,6 +82,8 @@ class Route:
     arguments: type[Arguments]
     name: str
     description: str
+    target_of: Callable[[Any], object] = lambda target: target
+    """Returns the first argument of `function` from the dispatcher's target."""
 
     @property
     def summary(self) -> str:
@@ -154,6 +166,12 @@ class Routes:
     def __iter__(self) -> Iterator[Route]:
         return iter(self._routes)
 
+    def of(self, target_of: Callable[[Any], object]) -> Routes:
+        """Return a copy of this table whose routes act on a part of the dispatcher's target."""
+        table = Routes(self.title)
+        table._routes = [replace(each, target_of=target_of) for each in self]
+        return table
+
     def add[Function: Callable[..., object]](
         self,
         request: str,
@@ -198,7 +216,7 @@ class Dispatcher:
         try:
             arguments, given = route.read(request, in_path)
             open_arguments = [given] if route.is_open else []
-            call = partial(route.function, self._target, arguments, *open_arguments)
+            call = partial(route.function, route.target_of(self._target), arguments, *open_arguments)
             if route.needs_start and self._started is not None:
                 await self._started.wait()
             if inspect.iscoroutinefunction(route.function):

@@ -27,6 +27,8 @@ from pykraft.testing.http.rules import RULES
 from pykraft.testing.http.set_up import SET_UP
 
 WATCH_INTERVAL_S: Final = 0.1
+STANDARD: Final = (RULES, OBSERVATIONS, SET_UP, CONTROLLERS, MIGRATION)
+"""The route tables of every controller's handle."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,18 +42,23 @@ class ControlSettings:
 
 
 def all_tables(*more: Routes) -> list[Routes]:
-    """Return the standard route tables, the tables in `more`, and a table with `GET /openapi.json`.
+    """Return the standard route tables, the tables in `more`, and a table with `GET /openapi.json`."""
+    return described(*STANDARD, *more)
+
+
+def described(*given: Routes) -> list[Routes]:
+    """Return the `given` route tables, and a table with `GET /openapi.json`.
 
     If two routes have the same method and path, the later table wins.
     """
     own = Routes("Description")
-    tables = [RULES, OBSERVATIONS, SET_UP, CONTROLLERS, MIGRATION, *more, own]
-    described = cache(lambda: document(tables))
+    tables = [*given, own]
+    text = cache(lambda: document(tables))
 
     @own.add("GET /openapi.json", needs_start=False)
     def describe(handle: Handle, arguments: Arguments) -> Annotated[Json, about("the document", {"openapi": "3.1.0"})]:
         """Describe all routes, with examples, in OpenAPI 3.1."""
-        return described()
+        return text()
 
     return tables
 
@@ -70,8 +77,12 @@ class ControlInterface:
             self._token = self.reported["control_token"] = secrets.token_urlsafe()
 
     async def serve(self, handle: Handle, *tables: Routes, started: trio.Event | None = None) -> None:
+        """Serve the standard routes and the `tables` until cancelled, as `serve_tables` does."""
+        await self.serve_tables(handle, all_tables(*tables), started)
+
+    async def serve_tables(self, target: object, tables: Sequence[Routes], started: trio.Event | None = None) -> None:
         """Serve until cancelled. Routes that need a running controller wait for `started`, if that is given."""
-        server = HttpServer(Dispatcher(handle, all_tables(*tables), started).respond, self._token)
+        server = HttpServer(Dispatcher(target, tables, started).respond, self._token)
         await run_diagnostic("the control interface", server.serve, self._listeners)
 
 

@@ -50,7 +50,8 @@ LINES_SHOWN_MAX: Final = 8
 _MODES: Final[Mapping[ModeName, Mode]] = {"zookeeper": Mode.ZOOKEEPER, "migration": Mode.MIGRATION, "kraft": Mode.KRAFT}
 _NEEDS_JAVA: Final = "simulated brokers have no {}: leave out simulated=True"
 _NEEDS_SIMULATION: Final = (
-    "pykraft cannot reach into real brokers for their records, requests and faults: use a client, or simulated=True"
+    "pykraft cannot reach into real brokers for their records, requests and faults: use a client, or simulate"
+    " the brokers with simulated=True or `pykraft cluster`"
 )
 
 log = logging.getLogger(__name__)

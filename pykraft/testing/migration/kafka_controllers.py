@@ -1,6 +1,6 @@
 """The handle of Apache Kafka's controllers in a migration test, which reaches them over the network."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final, NoReturn, TypeVar
 
@@ -31,7 +31,7 @@ from pykraft.toolkit.migration.log_history.leaders_log import LeadersLog
 
 RETRY_INTERVAL_S: Final = 0.1
 SILENT_VERSIONS: Final = ("3.6.0", "3.6.1")
-_INSTANCE_MEMBERS: Final = ("rules", "journal", "events", "controllers", "broker_session_timeout_ms")
+_INSTANCE_MEMBERS: Final = ("rules", "journal", "events", "broker_session_timeout_ms")
 
 T = TypeVar("T")
 
@@ -47,7 +47,9 @@ class KafkaControllers(SetUpCalls):
         self._processes, self._security, self._only = processes, security, only
         self._ids = [*processes] if only is None else [only]
         self._addresses = [node.address for node in processes.values()]
-        self.address = ",".join(self._addresses)
+        self._epoch = 0
+        self.address = ",".join(processes[each].address for each in self._ids)
+        self.voters = ",".join(f"{node_id}@{node.address}" for node_id, node in processes.items())
         self.migration = _DriverLog(processes, lambda: self.node_id)
 
     def __repr__(self) -> str:
@@ -67,6 +69,39 @@ class KafkaControllers(SetUpCalls):
     @property
     def is_running(self) -> bool:
         return any(self._processes[each].is_running for each in self._ids)
+
+    @property
+    def controllers(self) -> Mapping[int, KafkaControllers]:
+        return {each: KafkaControllers(self._processes, self._security, each) for each in self._ids}
+
+    @property
+    def is_active(self) -> bool:
+        return self._leader_now() in self._ids
+
+    @property
+    def leader_epoch(self) -> int:
+        """The epoch of the active controller; without one, the last epoch that this handle has seen."""
+        self._leader_now()
+        return self._epoch
+
+    @property
+    def leader(self) -> KafkaControllers:
+        return self.wait_leader()
+
+    def wait_leader(
+        self, *, other_than: KafkaControllers | int | None = None, timeout_s: float = LEADER_TIMEOUT_S
+    ) -> KafkaControllers:
+        """Wait for an active controller besides `other_than`, and return its handle. Raises WaitTimeoutError."""
+        excluded = (None, other_than.node_id if isinstance(other_than, KafkaControllers) else other_than)
+        self._require_running()
+        found = poll(self._leader_now, timeout_s, until=lambda each: each not in excluded, interval_s=RETRY_INTERVAL_S)
+        if found in excluded:
+            raise WaitTimeoutError(
+                f"no{' other' * (other_than is not None)} controller became active within {timeout_s} s"
+            )
+        leader = KafkaControllers(self._processes, self._security, found)
+        leader._epoch = self._epoch
+        return leader
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the committed image, and return a copy of the result. Raises ControllerError."""
@@ -103,7 +138,7 @@ class KafkaControllers(SetUpCalls):
 
     def kill_leader(self) -> KafkaControllers:
         """Kill the active controller as SIGKILL would, and return its handle, whose `start()` brings it back."""
-        leader = KafkaControllers(self._processes, self._security, self.node_id)
+        leader = self.leader if self._only is None else self
         leader.kill()
         return leader
 
@@ -125,6 +160,14 @@ class KafkaControllers(SetUpCalls):
             if isinstance(error.__cause__, EncodeError):
                 raise FaultError(str(error.__cause__)) from None
             raise ControllerError(f"{subject} may or may not have been changed: {error}") from error
+
+    def _leader_now(self) -> int | None:
+        if self.is_running:
+            with suppress(NodeRequestError):
+                quorum = run_blocking(self._describe)
+                self._epoch = quorum.leader_epoch
+                return quorum.leader_id
+        return None
 
     async def _describe(self) -> QuorumFacts:
         async with connected_to_leader(self._addresses, LEADER_TIMEOUT_S, self._security) as (_, quorum):
@@ -175,4 +218,4 @@ class _DriverLog:
 def _refuse(name: str, *, is_known: bool) -> NoReturn:
     if name.startswith("_") or not is_known:
         raise AttributeError(f"Apache Kafka's controllers have no member {name!r}")
-    raise FaultError(f"`{name}` needs pykraft's controller: use like_kafka=True instead of controller='kafka'")
+    raise FaultError(f"`{name}` needs pykraft's controller: use it with like_kafka=True or --like-kafka instead")

@@ -1,4 +1,4 @@
-"""Describes how a command offers a simulated migration to other processes. Does no IO."""
+"""Describes how a command offers a migration to other processes. Does no IO."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -14,11 +14,19 @@ from pykraft.toolkit.migration.settings.setting_readers import INTER_BROKER_LIST
 
 
 @dataclass(frozen=True, slots=True)
+class Reporting:
+    """Where a command wants the requests, the events and the starts of pykraft's controllers, as in `Quorum.of`."""
+
+    journal: Journal
+    emit: Emit
+    on_start: Callable[[Node], None] | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Serving:
     """The options that `pykraft cluster` has and `kafka_migration` lacks. Their meanings are as in `Cluster`.
 
-    As in a `Cluster`, the brokers and the controllers then share one journal and one set of fault rules, and even a
-    single controller is a `Quorum`.
+    As in a `Cluster`, the brokers and the controllers then share one journal and one set of fault rules.
     """
 
     places: Mapping[int, BrokerSpec]
@@ -26,9 +34,7 @@ class Serving:
     advertised_host: str | None
     bootstrap_port: int | None
     stored_bytes_max: int | None
-    journal: Journal
-    emit: Emit
-    on_start: Callable[[Node], None] | None
+    reporting: Reporting
 
     @property
     def is_advertised(self) -> bool:

@@ -85,7 +85,7 @@ class SimulatedNodes(LocalNodes):
                 cluster_id_in(zookeeper),
                 stalls,
                 is_in_test=versions is not None,
-                serving=serving,
+                reporting=None if serving is None else serving.reporting,
             )
             simulated: LightBrokers | SimulatedBrokers
             if versions is None:

@@ -25,7 +25,7 @@ from pykraft.testing.controllers.state import STOPPED
 from pykraft.testing.controllers.zookeeper_access import ZooKeeper
 from pykraft.testing.migration.nodes import read_config
 from pykraft.testing.migration.ports import Ports
-from pykraft.testing.migration.serving import Serving
+from pykraft.testing.migration.serving import Reporting
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind, Mode, mode_of
 from pykraft.toolkit.migration.settings.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, without_listener
 
@@ -44,7 +44,7 @@ _SET_BY_ARGUMENT: Final = frozenset(
 """The server.properties keys that are passed to `controller()` through its own arguments, not as overrides."""
 _NOT_STARTED: Final = (
     'has not started yet: advance("quorum") starts it, and it accepts changes after advance("dual-write"). For topics'
-    " before that, give topics= to kafka_migration"
+    " before that, give topics= to kafka_migration, or --topic to the command"
 )
 
 
@@ -54,8 +54,8 @@ class ThreadControllers:
     `paths` has their server.properties files. `version` is the brokers' inter.broker.protocol.version. `options` are
     options of `pykraft.testing.controller`, and take precedence over the files. `cluster_id` is used to format an empty
     disk in KRaft mode. `broker_stalls` has the pauses of simulated brokers, which do not count against their sessions.
-    `is_in_test` is false in a rehearsal, whose user wants every warning. `serving` has a command's journal and
-    receives its events. Raises ConfigError.
+    `is_in_test` is false in a rehearsal, whose user wants every warning. A command gives `reporting`, and then
+    has a `Quorum` even for one controller. Raises ConfigError.
     """
 
     def __init__(
@@ -69,11 +69,11 @@ class ThreadControllers:
         broker_stalls: Stalls | None = None,
         *,
         is_in_test: bool = True,
-        serving: Serving | None = None,
+        reporting: Reporting | None = None,
     ) -> None:
         self._cluster_id, self._broker_stalls, self._is_in_test = cluster_id, broker_stalls, is_in_test
         self._paths, self._zookeeper, self._version = paths, zookeeper, version
-        self._ports, self._serving = ports, serving
+        self._ports, self._reporting = ports, reporting
         self.renew(options)
 
     def renew(self, options: Mapping[str, Any]) -> None:
@@ -81,8 +81,8 @@ class ThreadControllers:
         self._options = options
         nodes = [self._node(node_id, Mode.MIGRATION) for node_id in self._paths]
         self.handle: Controller | Quorum
-        if (serving := self._serving) is not None:
-            self.handle = Quorum.of(nodes, journal=serving.journal, emit=serving.emit, on_start=serving.on_start)
+        if (to := self._reporting) is not None:
+            self.handle = Quorum.of(nodes, journal=to.journal, emit=to.emit, on_start=to.on_start)
         else:
             self.handle = Controller(*nodes[0]) if len(nodes) == 1 else Quorum.of(nodes)
         for node_id, (settings, _) in zip(self._paths, nodes, strict=True):

@@ -4,12 +4,13 @@ It runs the in-memory broker's request handlers on the replayed metadata image, 
 replay has reached.
 """
 
+import logging
 from collections.abc import Collection
 from contextlib import suppress
 from copy import copy
 from functools import partial
 from itertools import count
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, NoReturn, cast
 
 from msgspec.structs import replace
 
@@ -20,9 +21,11 @@ from pykraft.broker.state import known_release
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.core.controller.authorizer import Authorizer
 from pykraft.core.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.core.controller.errors import ApiError
 from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import BrokerRegistration, Endpoint, ResourceType
-from pykraft.protocol.api import ApiKey, release_apis
+from pykraft.protocol.api import ApiKey, api_name, release_apis
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
@@ -42,6 +45,13 @@ _BY_BROKERS: Final = (
     ApiKey.LIST_CLIENT_METRICS_RESOURCES,
 )
 _BY_THE_CONTROLLER: Final = (ApiKey.API_VERSIONS, ApiKey.LIST_PARTITION_REASSIGNMENTS, *CHANGES)
+_LOGINS: Final = (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
+_NOT_RECORDED: Final = (
+    "A replay does not serve {}: a metadata log has no records, groups, transactions or disks. For brokers that do,"
+    " use `pykraft cluster --from-log`."
+)
+
+log = logging.getLogger(__name__)
 
 
 class _Identity(NamedTuple):
@@ -71,15 +81,26 @@ def services_for_clients(controller: Services, endpoint: Endpoint) -> Services:
     specs = release_apis(known_release(str(controller.config.release)))
     apis = {key: (specs[key].min_version, specs[key].max_version) for key in _BY_BROKERS}
     apis |= {key: controller.apis[key] for key in _BY_THE_CONTROLLER}
+    served = (key for key in registry.handled_apis() if key in specs and key not in (*apis, *_LOGINS))
+    unlisted = {key: (specs[key].min_version, specs[key].max_version) for key in served}
     # The log has no static settings. ACLs can be described, but the controller's authorizer enforces none.
     config = replace(controller.config, properties=KafkaConfig.of({}), authorizer_class_name=STANDARD_AUTHORIZER)
-    return replace(controller, endpoint=endpoint, apis=apis, handler=_handler, config=config)
+    return replace(controller, endpoint=endpoint, apis=apis, unlisted_apis=unlisted, handler=_handler, config=config)
 
 
 def _handler(key: ApiKey) -> Handler:
     if key in _BY_THE_CONTROLLER or (found := registry.handler(key)) is None:
         return read_only_handler(key)
-    return Handler(partial(_handle_as_broker, found.handle), found.place_error or top_level_code)
+    handle = partial(_handle_as_broker, found.handle) if key in _BY_BROKERS else _reject_as_not_recorded
+    return Handler(handle, found.place_error or top_level_code)
+
+
+async def _reject_as_not_recorded(context: RequestContext, request: Message) -> NoReturn:
+    text = _NOT_RECORDED.format(api_name(context.api_key))
+    if text not in (warned := context.services.logged_warnings):
+        warned.add(text)
+        log.warning("%s", text)
+    raise ApiError(ErrorCode.UNSUPPORTED_VERSION, text)
 
 
 async def _handle_as_broker(handle: Handle, context: RequestContext, request: Message) -> Any:

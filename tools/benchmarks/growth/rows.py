@@ -1,5 +1,6 @@
 """The table of features. A row says what to do, on which stage, with which shapes, and how its cost may grow."""
 
+import json
 import os
 import time
 from collections.abc import Callable, Collection
@@ -46,7 +47,7 @@ from pykraft.protocol.messages.list_partition_reassignments_request import ListP
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.protocol.messages.produce_request import PartitionProduceData, ProduceRequestData, TopicProduceData
 from tools.benchmarks.growth import stages as on
-from tools.benchmarks.growth.processes import TIMEOUT_S, Cost, forked, processor_s, run, running
+from tools.benchmarks.growth.processes import TIMEOUT_S, Cost, cost_of, forked, processor_s, run, running
 from tools.benchmarks.growth.shapes import SHAPES, TOPIC
 from tools.benchmarks.growth.stages import Stage, Target
 from tools.benchmarks.start import resident_mb
@@ -117,6 +118,35 @@ def start_of(stage: Stage) -> Work:
             return None if other.pid == os.getpid() else _whole_cost(other.pid)
 
     return work
+
+
+def step(stage: Stage, request: str, body: dict[str, str] | None = None) -> Row:
+    """Measure a request that cannot be repeated, each time on a new stage."""
+
+    def work(target: Target) -> Cost:
+        with ExitStack() as stack:
+            stage(other := replace(target, stack=stack))
+            return cost_of(lambda: other.http(request, body), other.pid)
+
+    return Row(" ".join([request, *(body or {}).values()]), on.files, OWN, LINEAR, work)
+
+
+def and_back(there: str, back: str, growth_max: float = LINEAR) -> Row:
+    """Measure a POST in dual write together with the one that undoes it."""
+
+    def work(target: Target) -> None:
+        target.http(f"POST {there}")
+        target.http(f"POST {back}")
+        target.rest()
+
+    return Row(f"POST {there}, {back.rpartition('/')[2]}", on.dual_write_command, OWN, growth_max, work)
+
+
+def _fail_over(target: Target) -> None:
+    old = json.loads(target.http("POST /kill_leader"))["node_id"]
+    target.http(f"GET /migration?state=DUAL_WRITE&wait_s={TIMEOUT_S:g}")
+    target.http(f"POST /controllers/{old}/start")
+    target.rest()
 
 
 def _whole_cost(pid: int) -> Cost:
@@ -397,6 +427,20 @@ ROWS: Final = (
         command("journal replay {t.ready[journal]} --to={t.ready[controller]}"),
     ),
     Row("kafka_migration() to dual write", on.files, OWN, LINEAR, start_of(on.dual_write)),
+    Row("cluster --mode zookeeper", on.files, OWN, LINEAR, start_of(on.migration_command)),
+    step(on.migration_command, "POST /migration/advance", {"stage": "dual-write"}),
+    step(on.dual_write_command, "POST /migration/advance", {"stage": "finalized"}),
+    step(on.dual_write_command, "POST /migration/rollback"),
+    route(on.dual_write_command, OWN, FIXED, "GET /cluster"),
+    route(on.dual_write_command, OWN, FIXED, "GET /check"),
+    route(on.dual_write_command, OWN, LINEAR, "GET /migration/zk_diff"),
+    route(on.dual_write_command, OWN, LINEAR, "POST /brokers/1/restart"),
+    route(on.dual_write_command, OWN, LINEAR, "POST /controllers/3000/restart"),
+    route(on.dual_write_command, OWN, LINEAR, "POST /restart"),
+    and_back("/brokers/2/kill", "/brokers/2/start"),
+    and_back("/brokers/3/shut_down", "/brokers/3/start"),
+    and_back("/zookeeper/stop", "/zookeeper/start"),
+    Row("POST /kill_leader, start", on.dual_write_command, OWN, LINEAR, _fail_over),
     Row("ZooKeeper: get", on.migration, OWN, FIXED, lambda t: t.ready["zookeeper"].get(f"/brokers/topics/{TOPIC}")),
     Row(
         "ZooKeeper: children", on.migration, OWN, LINEAR, lambda t: t.ready["zookeeper"].get_children("/brokers/topics")

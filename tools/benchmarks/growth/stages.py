@@ -214,3 +214,19 @@ def dual_write(target: Target) -> None:
     """Advance a simulated migration to dual write."""
     migration(target)
     target.handle.advance("dual-write", timeout_s=TIMEOUT_S)
+
+
+def migration_command(target: Target) -> None:
+    """Start `pykraft cluster --mode zookeeper` with many topics."""
+    topics = (f"--topic=topic-{number}:3:3" for number in range(100 * target.scale))
+    target.start(
+        "cluster", "--mode=zookeeper", "--controllers=3", "--port=0", f"--control={ANY_PORT}", "--json", *topics
+    )
+    target.rest()
+
+
+def dual_write_command(target: Target) -> None:
+    """Advance that command's cluster to dual write."""
+    migration_command(target)
+    target.http("POST /migration/advance", {"stage": "dual-write"})
+    target.rest()

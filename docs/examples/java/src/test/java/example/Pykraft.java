@@ -23,7 +23,7 @@ import java.util.Map;
 import java.util.Properties;
 import java.util.concurrent.TimeUnit;
 
-/** A process with one or more controllers. Copy this file; it needs {@code pykraft} on the PATH. */
+/** A process with controllers or a cluster to migrate. Copy this file; it needs {@code pykraft} on the PATH. */
 final class Pykraft implements AutoCloseable {
     private static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
 
@@ -32,8 +32,19 @@ final class Pykraft implements AutoCloseable {
 
     /** Runs {@code pykraft controller} with its data in a directory, and with further options. */
     Pykraft(Path data, String... options) throws IOException {
-        var command = new ArrayList<>(List.of(
-            "pykraft", "controller", "--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", data.toString()));
+        this(List.of("controller", "--listen", "127.0.0.1:0", "--data", data.toString()), options);
+    }
+
+    /** Runs a simulated ZooKeeper-mode cluster with further options, or a real one if $REAL_KAFKA is set. */
+    static Pykraft migration(String... options) throws IOException {
+        var cluster = System.getenv("REAL_KAFKA") == null ? "cluster --port 0" : "lab up";
+        return new Pykraft(List.of((cluster + " --mode zookeeper --json").split(" ")), options);
+    }
+
+    private Pykraft(List<String> arguments, String... options) throws IOException {
+        var command = new ArrayList<>(List.of("pykraft"));
+        command.addAll(arguments);
+        command.addAll(List.of("--control", "127.0.0.1:0"));
         command.addAll(List.of(options));
         process = new ProcessBuilder(command).start();
         Runtime.getRuntime().addShutdownHook(new Thread(process::destroy));
@@ -47,6 +58,14 @@ final class Pykraft implements AutoCloseable {
 
     String clusterId() {
         return ready.get("cluster_id").getAsString();
+    }
+
+    String bootstrapServers() {
+        return ready.get("bootstrap_servers").getAsString();
+    }
+
+    String zookeeper() {
+        return ready.get("zookeeper").getAsString();
     }
 
     /** With wait_s in the query, this waits. */
