@@ -27,7 +27,8 @@ def test_a_faulty_service_fails_nine_of_ten_runs_in_its_stage(tmp_path, kind, op
     command = command_of(kind, tmp_path)
     reports = [report_of(tmp_path, command, "--schedule", "migration", *options) for _ in range(10)]
     found = [{each["stage"] for each in report["findings"] if each["kind"] == finding} for report in reports]
-    assert sum(bool(each) and each <= stages for each in found) >= 9, found
+    # A client can go on sending to a former leader for seconds, so later stages may have findings too.
+    assert sum(bool(each & stages) and not each & {"zookeeper", "quorum"} for each in found) >= 9, found
 
 
 @pytest.mark.parametrize("seed", range(1, 7))

@@ -4,10 +4,13 @@ import subprocess
 
 import pytest
 
+from pykraft.errors import PykraftError
 from pykraft.testing import ChaosError, FaultError, cluster, kafka_migration
+from pykraft.testing.clusters.chaos import migrator
 from tests.chaos.migrating.runs import SERVICE, command_of, report_of
 from tests.chaos.wire import produce
 from tests.support.command import PYKRAFT
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 
@@ -55,6 +58,19 @@ def test_the_migration_does_not_go_on_without_the_application(tmp_path):
         m.advance("quorum")
         with pytest.raises(FaultError, match="begins in ZooKeeper mode"):
             m.chaos(schedule=steps).__enter__()
+
+
+def test_a_run_that_is_left_during_a_blocked_stage_gives_it_up_and_has_no_verdict(tmp_path, monkeypatch):
+    monkeypatch.setattr(migrator, "LAST_STEP_S", 0)
+    with kafka_migration(simulated=True, topics={"t": 1}) as m:
+        m.controller.on("BrokerRegistration", hold=True, optional=True, times=None)
+
+        def write_until_dual_write_begins():
+            with m.chaos(schedule=schedule(tmp_path, advance("dual-write"))):
+                until(lambda: len(m.faults) == 2 or not produce(m.broker(1), b"value"), retried=(OSError, PykraftError))
+
+        with pytest.raises(ChaosError, match="did not reach the stage dual-write: the run has ended"):
+            write_until_dual_write_begins()
 
 
 def test_a_cluster_without_zookeeper_refuses_the_steps():

@@ -115,8 +115,8 @@ class Migrator:
         try:
             self._migration.carry_out(fault, on_step, watch)
         except PykraftError as error:  # The step still counts as a fault, since its restarts can explain a finding.
-            self._history.migration_failure = str(error)
-            return f"it did not end: {error}"
+            reason = self._history.migration_failure = str(error).replace(":\n", ": ").replace("\n", "; ")
+            return f"it did not end: {reason}"
         stage.reached_s = self._recorder.now_s()
         return None
 
