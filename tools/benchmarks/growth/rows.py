@@ -47,6 +47,7 @@ from pykraft.protocol.messages.list_partition_reassignments_request import ListP
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.protocol.messages.produce_request import PartitionProduceData, ProduceRequestData, TopicProduceData
 from tools.benchmarks.growth import stages as on
+from tools.benchmarks.growth.chaos import migration_run
 from tools.benchmarks.growth.processes import TIMEOUT_S, Cost, cost_of, forked, processor_s, run, running
 from tools.benchmarks.growth.shapes import SHAPES, TOPIC
 from tools.benchmarks.growth.stages import Stage, Target
@@ -441,6 +442,7 @@ ROWS: Final = (
     and_back("/brokers/3/shut_down", "/brokers/3/start"),
     and_back("/zookeeper/stop", "/zookeeper/start"),
     Row("POST /kill_leader, start", on.dual_write_command, OWN, LINEAR, _fail_over),
+    Row("chaos --schedule migration", on.files, OWN, LINEAR, migration_run),
     Row("ZooKeeper: get", on.migration, OWN, FIXED, lambda t: t.ready["zookeeper"].get(f"/brokers/topics/{TOPIC}")),
     Row(
         "ZooKeeper: children", on.migration, OWN, LINEAR, lambda t: t.ready["zookeeper"].get_children("/brokers/topics")
