@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from pykraft.lab.cluster import Lab, Node
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 
-from .harness import FakeHarness, Harness, ListeningFake, RealHarness
+from .harness import FakeHarness, Harness, RealHarness
 
 _chroots = itertools.count()
 
@@ -28,9 +29,9 @@ def real_harness(zookeeper_node: Node) -> RealHarness:
 
 
 @pytest.fixture
-def listening() -> Iterator[ListeningFake]:
+def listening() -> Iterator[FakeZooKeeper]:
     """An in-memory ZooKeeper, whose port is closed after the test."""
-    yield (server := ListeningFake())
+    yield (server := FakeZooKeeper())
     server.stop_listening()
 
 
@@ -44,7 +45,7 @@ def listening() -> Iterator[ListeningFake]:
 def harness(request: pytest.FixtureRequest) -> Iterator[Harness]:
     """Run the test on the fake ZooKeeper, in this process and through its address, and on a real one."""
     if request.param == "listener":
-        yield RealHarness(server := ListeningFake(), "/test/tree")
+        yield RealHarness(server := FakeZooKeeper(), "/test/tree")
         server.stop_listening()
     else:
         yield FakeHarness() if request.param == "fake" else request.getfixturevalue("real_harness")

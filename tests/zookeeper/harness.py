@@ -8,6 +8,7 @@ from typing import Protocol
 
 import trio
 
+from pykraft.common.address import HostPort
 from pykraft.lab.cluster import Node
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.kazoo_port import KazooPort, ZooKeeperConfig, open_zookeeper
@@ -82,7 +83,7 @@ class FakeHarness:
 class RealHarness:
     name = "real"
 
-    def __init__(self, node: Node | ListeningFake, chroot: str) -> None:
+    def __init__(self, node: Node | FakeZooKeeper, chroot: str) -> None:
         self._node = node
         self._chroot = chroot
 
@@ -110,7 +111,7 @@ class RealHarness:
         while port.session.status.sessions == before:
             client_id = port._client.client_id
             if client_id is not None:
-                await trio.to_thread.run_sync(close_session, self._node.port, *client_id)
+                await trio.to_thread.run_sync(close_session, HostPort.parse(self._node.address).port, *client_id)
             with trio.move_on_after(EXPIRY_NOTICED_S):
                 async for status in port.session.changes():
                     if status.sessions != before:
@@ -121,14 +122,6 @@ class RealHarness:
 
     async def start(self) -> None:
         await trio.to_thread.run_sync(self._node.start)
-
-
-class ListeningFake(FakeZooKeeper):
-    """The in-memory ZooKeeper in the place of a real server, for a `RealHarness` whose client uses its address."""
-
-    @property
-    def port(self) -> int:
-        return int(self.address.rpartition(":")[2])
 
 
 async def create_sequential(port: ZooKeeperPort, prefix: str, data: bytes | None) -> str:

@@ -13,6 +13,7 @@ from kazoo.client import KazooClient
 from kazoo.protocol import serialization as kazoo
 from kazoo.security import OPEN_ACL_UNSAFE
 
+from pykraft.common.address import HostPort
 from pykraft.common.ports import open_listeners
 from pykraft.zookeeper import jute
 from pykraft.zookeeper.errors import NotConnectedError, ZkCode
@@ -84,7 +85,7 @@ def test_a_restart_can_expire_the_sessions_and_the_end_closes_the_port(listening
     connect().ask(EPHEMERAL)
     listening.start(expire_sessions=True)
     assert "mine" not in listening.get_children("/")
-    port = listening.port
+    port = HostPort.parse(listening.address).port
     listening.stop_listening()
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port), WAIT_S)
@@ -141,7 +142,7 @@ def test_the_response_to_a_multi_read_has_a_limit(listening, connect, monkeypatc
 
 
 def test_the_port_refuses_connections_and_stays_reserved_while_zookeeper_is_down(listening, connect):
-    address = "127.0.0.1", listening.port
+    address = "127.0.0.1", HostPort.parse(listening.address).port
     for _ in range(2):
         listening.stop()
         listening.stop()
@@ -163,7 +164,10 @@ def test_children_come_in_no_useful_order(listening, connect):
 
 def test_srvr_reports_the_tree_and_another_command_is_refused_by_name(listening, caplog):
     def command(word):
-        with socket.create_connection(("127.0.0.1", listening.port), WAIT_S) as client, client.makefile() as response:
+        with (
+            socket.create_connection(("127.0.0.1", HostPort.parse(listening.address).port), WAIT_S) as client,
+            client.makefile() as response,
+        ):
             client.sendall(word)
             return response.read()
 
@@ -241,7 +245,7 @@ def test_a_start_returns_if_the_port_is_closed_meanwhile(slow_to_listen):
 
 
 def test_a_start_that_finds_the_port_taken_can_be_repeated(listening, connect):
-    port = listening.port
+    port = HostPort.parse(listening.address).port
     listening.stop()
     with socket.create_server(("127.0.0.1", port)), pytest.raises(OSError, check=lambda e: e.errno == errno.EADDRINUSE):
         listening.start()
