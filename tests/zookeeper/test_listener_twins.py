@@ -40,6 +40,19 @@ class CreateContainer(kazoo.Create2):
     type = 19
 
 
+class ContainerInMulti:
+    """A multi whose only operation creates a container. kazoo cannot decode its result, which has a stat."""
+
+    type = kazoo.Transaction.type
+
+    def __init__(self, create):
+        self.serialize = kazoo.Transaction([create]).serialize
+
+    def deserialize(self, data, offset):
+        header, offset = kazoo.MultiHeader.deserialize(data, offset)
+        return [header.type, header.err, kazoo.Create2.deserialize(data, offset) if header.type != -1 else None]
+
+
 class MultiRead:
     type = jute.MULTI_READ
 
@@ -142,6 +155,8 @@ def generated(rng, root):
         lambda: ("reconnect", write(), *(paths() for _ in range(5))): 1,
         lambda: Plain(ADD_WATCH, rng.choice((path(), path(), root)), rng.randrange(2)): 3,
         lambda: CreateContainer(path(), data(), rng.choice(ACLS), 4): 2,
+        lambda: ContainerInMulti(CreateContainer(path(), data(), rng.choice(ACLS), 4)): 2,
+        lambda: kazoo.SetData("/zookeeper/config", data(), -1): 1,
         lambda: Plain(CLOSE_SESSION): 1,
     }
     return rng.choices([*kinds], [*kinds.values()])[0]()

@@ -38,6 +38,10 @@ class _RefusedError(Exception):
         self.code = code
 
 
+class _Container(Create, frozen=True, gc=False):
+    """The creation of a container. It is stored as a persistent znode: ZooKeeper promises no time for its removal."""
+
+
 class Requests:
     """The logins and watches of one connection, which belongs to the session `session_id`.
 
@@ -130,25 +134,26 @@ class Requests:
     # -- writes ------------------------------------------------------------------------------------------------------
 
     def write(self, request: Request, code: OpCode) -> bytes:
-        results, bodies = self._commit([_operation(code, request)])
+        results, bodies = self._commit([op := _operation(code, request)])
         if results[0].code is not ZkCode.OK:
             raise _RefusedError(results[0].code)
-        return bodies[0] + (wire.stat(self._tree.nodes[results[0].path or ""]) if code in _WITH_STAT else b"")
+        with_stat = code in _WITH_STAT and not isinstance(op, _Container)
+        return bodies[0] + (wire.stat(self._tree.nodes[results[0].path or ""]) if with_stat else b"")
 
     def multi(self, request: Request) -> bytes:
         ops = [_operation(code, request) for code in request.operations()]
         results, bodies = self._commit(ops)
         if failed_index(results) is not None:
             return b"".join(_failed(each.code) for each in results) + MULTI_END
-        headers = (MULTI_HEADER.pack(_CODES[type(op)], False, ZkCode.OK) for op in ops)
+        headers = (MULTI_HEADER.pack(_CODES.get(type(op), OpCode.CREATE2), False, ZkCode.OK) for op in ops)
         return b"".join(map(bytes.__add__, headers, bodies, strict=True)) + MULTI_END
 
     def _commit(self, ops: list[Op]) -> tuple[list[OpResult], list[bytes]]:
         bodies: list[bytes] = []
 
         def encode(op: Op, result: OpResult) -> None:
-            stat = wire.stat(self._tree.nodes[op.path]) if isinstance(op, SetData) else b""
-            bodies.append(stat if result.path is None else wire.string(result.path))
+            stat = wire.stat(self._tree.nodes[result.path or op.path]) if isinstance(op, SetData | _Container) else b""
+            bodies.append((b"" if result.path is None else wire.string(result.path)) + stat)
 
         return self._tree.multi(ops, self._session_id, self._identities, after_each=encode), bodies
 
@@ -234,8 +239,8 @@ def _operation(code: OpCode, request: Request) -> Op:
             data, acls, flags = request.buffer(), _valid(request.acls()), request.integer()
             if flags in _TTL_FLAGS:
                 _unimplemented("TTL znodes")
-            if flags == _CONTAINER_FLAG:  # ZooKeeper promises no time at which it deletes an empty container.
-                flags = 0
+            if flags == _CONTAINER_FLAG:
+                return _Container(path, data, acls=acls)
             if flags & ~(EPHEMERAL_FLAG | SEQUENTIAL_FLAG):
                 raise _RefusedError(ZkCode.BAD_ARGUMENTS)
             return Create(path, data, bool(flags & EPHEMERAL_FLAG), bool(flags & SEQUENTIAL_FLAG), acls)

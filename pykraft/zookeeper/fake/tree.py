@@ -103,6 +103,7 @@ class Tree:
             self.nodes[path] = Znode(b"", zk_acls.WORLD_ALL, 0, 0)
             if path != "/":
                 self.nodes[parent(path)].children[path.rpartition("/")[2]] = None
+        self.nodes["/zookeeper/config"].acls = (zk_acls.ZkAcl("world", "anyone", zk_acls.PERM_READ),)
 
     def read(self, request: ReadRequest, identities: Identities) -> ReadResult:
         node = self.nodes.get(request.path)
