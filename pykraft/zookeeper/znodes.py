@@ -329,11 +329,17 @@ _config_change = msgspec.json.Decoder(_ConfigChange)
 
 
 def decode_config_change(path: str, data: bytes | None) -> str:
-    """Decode a config change notification (version 1 or 2) to its escaped entity path, such as `users/u/clients/c`."""
-    value = decode_json(_config_change, path, data, "delete it; it only tells brokers to read a config again")
-    if value.entity_path is not None:
+    """Decode a config change notification to its escaped entity path, such as `users/u/clients/c`.
+
+    Raises ZnodeError for one that brokers ignore, such as version 1 for another entity than a topic or client.
+    """
+    remedy = "delete it; it only tells brokers to read a config again"
+    value = decode_json(_config_change, path, data, remedy)
+    if value.version == 2 and value.entity_path is not None:
         return value.entity_path
-    return f"{value.entity_type}/{value.entity_name}"
+    if value.version == 1 and value.entity_type in ("topics", "clients") and value.entity_name is not None:
+        return f"{value.entity_type}/{value.entity_name}"
+    raise ZnodeError(path, "has neither version 2 with entity_path, nor version 1 with a topic or client", remedy)
 
 
 def encode_config_change(entity_path: str) -> bytes:

@@ -102,7 +102,7 @@ def _check_values(context: ClientContext, resource: Any) -> None:
         changes = dict.fromkeys(current) | {entry.name: entry.value for entry in resource.configs}
     else:
         changed = ConfigResource(ResourceType.BROKER, name)
-        changes = incremental_changes(context.image, config.release, changed, resource.configs)
+        changes = incremental_changes(context.image.configs.get(changed, {}), config.release, changed, resource.configs)
     values = {key: value for key, value in changes.items() if value is not None}
     layer = {key: value for key, value in current.items() if key not in changes} | values
     after = layers._replace(node=layer) if name else layers._replace(cluster=layer)

@@ -3,6 +3,7 @@
 Source: ClientQuotasImage.java.
 """
 
+from collections.abc import Mapping
 from enum import IntEnum
 
 from pykraft.broker.context import ClientContext
@@ -44,16 +45,21 @@ async def handle(context: ClientContext, request: DescribeClientQuotasRequestDat
             "Invalid entity filter component combination. IP filter component should not be used with user or clientId"
             " filter component."
         )
-    found = context.image.client_quotas
+    return DescribeClientQuotasResponseData(entries=matching_quotas(context.image.client_quotas, request))
+
+
+def matching_quotas(
+    found: Mapping[QuotaEntity, Mapping[str, float]], request: DescribeClientQuotasRequestData
+) -> list[EntryData]:
+    """Return the entries of the quotas that a valid filter matches."""
     if request.strict and all(each.match_type != MatchType.SPECIFIED for each in request.components):
         named = tuple(sorted((each.entity_type, each.match) for each in request.components))
         found = {named: found[named]} if named in found else {}
-    entries = [
+    return [
         EntryData([EntityData(*each) for each in entity], [ValueData(*each) for each in quotas.items()])
         for entity, quotas in found.items()
         if _matches(entity, request)
     ]
-    return DescribeClientQuotasResponseData(entries=entries)
 
 
 def _matches(entity: QuotaEntity, request: DescribeClientQuotasRequestData) -> bool:

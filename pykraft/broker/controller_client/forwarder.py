@@ -47,6 +47,9 @@ class Forwarder:
     def admit(self, key: ApiKey) -> None:
         """Raise ApiError if the broker does not serve an API at this moment. A broker in KRaft mode serves all."""
 
+    def amend(self, request: Message, response: Message) -> None:
+        """Change a handler's response where the broker's mode answers differently than KRaft mode. Raises ApiError."""
+
     def version(self, key: ApiKey) -> int | None:
         """Return the highest version in which an API can be forwarded, or None if it cannot."""
         return self._channel.usable_version(key) if key in self.forwardable else None

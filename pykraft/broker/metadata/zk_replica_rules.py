@@ -43,14 +43,17 @@ class ReplicaRules:
         topic_id: Uuid,
         held: LeaderAndIsrPartitionState | None,
         log: Uuid | None,
+        *,
+        is_from_kraft: bool,
     ) -> ErrorCode:
         """Validate one partition of a LeaderAndIsr request, and return its error code.
 
-        `held` is the broker's current state of the partition, and `log` the topic id of the replica on disk.
+        `held` is the broker's current state of the partition, and `log` the topic id of the replica on disk. Only a
+        KRaft controller can change a partition without raising its leader epoch.
         """
         if log not in (None, topic_id):
             return ErrorCode.INCONSISTENT_TOPIC_ID
-        if held is not None and state.leader_epoch < held.leader_epoch:
+        if held is not None and state.leader_epoch < held.leader_epoch + (not is_from_kraft):
             return ErrorCode.STALE_CONTROLLER_EPOCH
         return ErrorCode.NONE if self.broker_id in state.replicas else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 

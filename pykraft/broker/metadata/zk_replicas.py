@@ -77,7 +77,7 @@ class SimulatedReplicas:
                 LeaderAndIsrPartitionError(
                     topic_name=topic.topic_name if version < _TOPIC_IDS_FROM else "",
                     partition_index=state.partition_index,
-                    error_code=error or self._set_state(topic.topic_name, topic.topic_id, state),
+                    error_code=error or self._set_state(request, topic.topic_name, topic.topic_id, state),
                 )
                 for state in topic.partition_states
             ]
@@ -87,11 +87,15 @@ class SimulatedReplicas:
             return LeaderAndIsrResponseData(error, partition_errors=errors)
         return LeaderAndIsrResponseData(error, topics=topics)
 
-    def _set_state(self, name: str, topic_id: Uuid, state: LeaderAndIsrPartitionState) -> ErrorCode:
+    def _set_state(
+        self, request: LeaderAndIsrRequestData, name: str, topic_id: Uuid, state: LeaderAndIsrPartitionState
+    ) -> ErrorCode:
         key = name, state.partition_index
         if self._rules is not None:
             held = self.partitions.get(key)
-            error = self._rules.state_error(state, topic_id, held, self.logs.get(key))
+            error = self._rules.state_error(
+                state, topic_id, held, self.logs.get(key), is_from_kraft=request.is_kraft_controller
+            )
             if error or state == held or (held is not None and state.partition_epoch < held.partition_epoch):
                 return error
         if self.logs.get(key, topic_id) != topic_id:

@@ -129,6 +129,7 @@ class Dispatcher:
             if handler.needs is not None:
                 context.check_cluster_operation(handler.needs)
             response: Message = await handler.handle(context, body)
+            services.forwarder.amend(body, response)
         except ApiError as error:
             injected = context.injected
             cause = injected.as_error() if injected is not None and injected.topic is None else error

@@ -128,7 +128,7 @@ class ReplicaManager:
         if name is None:
             raise default_error(ErrorCode.UNKNOWN_TOPIC_ID)
         if self._broker.is_zk_broker and self.topic_ids.get(name, topic_id) != topic_id:
-            raise default_error(ErrorCode.INCONSISTENT_TOPIC_ID)  # LeaderAndIsr and UpdateMetadata disagree.
+            raise ApiError(ErrorCode.INCONSISTENT_TOPIC_ID, "LeaderAndIsr and UpdateMetadata disagree on the topic id.")
         return name
 
     # -- appending -----------------------------------------------------------------------------------------------

@@ -126,7 +126,7 @@ def create_acls(ctx: OperationContext, request: CreateAclsRequestData) -> Contro
             if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             _check_definite(creation)
-            wanted.append(_acl(creation))
+            wanted.append(acl_of(creation))
         names.update(acl.resource_name for acl in wanted)
         distinct = [*dict.fromkeys(wanted)]
         refusals, records = yield from validated(time_slice, distinct, validator)
@@ -155,12 +155,12 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
 
     def work(time_slice: TimeSlice) -> TimeSliced[DeleteAclsResponseData]:
         filters: list[tuple[AclFilter, str | None]] = []
-        acls = candidate_acls(time_slice.ctx.image, map(_filter, request.filters))
+        acls = candidate_acls(time_slice.ctx.image, map(filter_of, request.filters))
         matches = AclMatches(acls.values())
         for entry in request.filters:
             if time_slice.is_over(ENTRY_VALIDATION_US):
                 yield
-            acl_filter = _filter(entry)
+            acl_filter = filter_of(entry)
             problem = acl_filter.problem(operation_max)
             filters.append((acl_filter, problem))
             if problem is None:
@@ -186,7 +186,7 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
             for _, acl in matches.of(acl_filter):
                 if time_slice.is_over(ENTRY_RESPONSE_US):
                     yield
-                result.matching_acls.append(_matching_acl(acl))
+                result.matching_acls.append(matching_acl(acl))
         return response
 
     return in_time_slices(ctx, work)
@@ -194,7 +194,7 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
 
 def acls_to_describe(image: MetadataImage, request: DescribeAclsRequestData) -> Iterable[Acl]:
     """Return a copy of the ACLs that `describe_acls` needs for a request."""
-    return candidate_acls(image, [_filter(request)]).values()
+    return candidate_acls(image, [filter_of(request)]).values()
 
 
 def describe_acls(
@@ -202,7 +202,7 @@ def describe_acls(
 ) -> DescribeAclsResponseData:
     """List the ACLs that a filter matches, by resource (v0 to v3). Raises ApiError SECURITY_DISABLED."""
     _check_authorizer(config, " on the broker")
-    acl_filter = _filter(request)
+    acl_filter = filter_of(request)
     resources: dict[tuple[int, str, int], DescribeAclsResource] = {}
     for acl in acls:
         if not acl_filter.matches(acl):
@@ -220,7 +220,8 @@ def describe_acls(
     return DescribeAclsResponseData(error_message=None, resources=list(resources.values()))
 
 
-def _acl(creation: AclCreation) -> Acl:
+def acl_of(creation: AclCreation) -> Acl:
+    """Return the ACL that an entry of CreateAcls asks for."""
     return Acl(
         creation.resource_type,
         creation.resource_name,
@@ -296,7 +297,8 @@ def _check_host(version: MetadataVersion, host: str) -> None:
         raise ApiError(ErrorCode.INVALID_REQUEST, f"Invalid CIDR notation in the host {host}: {error}") from error
 
 
-def _filter(request: DeleteAclsFilter | DescribeAclsRequestData) -> AclFilter:
+def filter_of(request: DeleteAclsFilter | DescribeAclsRequestData) -> AclFilter:
+    """Return the filter of a request or of one of its entries."""
     return AclFilter(
         request.resource_type_filter,
         request.resource_name_filter,
@@ -308,7 +310,8 @@ def _filter(request: DeleteAclsFilter | DescribeAclsRequestData) -> AclFilter:
     )
 
 
-def _matching_acl(acl: Acl) -> DeleteAclsMatchingAcl:
+def matching_acl(acl: Acl) -> DeleteAclsMatchingAcl:
+    """Return the entry of a deleted ACL in the response to DeleteAcls."""
     return DeleteAclsMatchingAcl(
         error_message=None,
         resource_type=acl.resource_type,

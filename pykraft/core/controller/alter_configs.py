@@ -35,7 +35,6 @@ from pykraft.core.controller.time_slices import (
     in_time_slices,
     validated,
 )
-from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_configs_response as legacy
@@ -98,7 +97,7 @@ def incremental_alter_configs(
 
     def alter(ctx: OperationContext, resource: ConfigResource, entry: AlterConfigsResource) -> Records:
         _check_allowed(resource, authorize)
-        changes = incremental_changes(ctx.image, ctx.config.release, resource, entry.configs)
+        changes = incremental_changes(ctx.image.configs.get(resource, {}), ctx.config.release, resource, entry.configs)
         return _altered(ctx, resource, changes, forwarded=forwarded)
 
     def work(time_slice: TimeSlice) -> TimeSliced[IncrementalAlterConfigsResponseData]:
@@ -255,14 +254,13 @@ def _check_allowed(resource: ConfigResource, authorize: Authorize) -> None:
 
 
 def incremental_changes(
-    image: MetadataImage, release: Release, resource: ConfigResource, configs: Iterable[AlterableConfig]
+    current: Mapping[str, str], release: Release, resource: ConfigResource, configs: Iterable[AlterableConfig]
 ) -> dict[str, str | None]:
     """Compute the new config values for a resource's IncrementalAlterConfigs operations. None means deletion.
 
     Configs that need no record are omitted. Raises ApiError. An unknown operation or appending null crashes Kafka's
     controller; pykraft rejects both, as Kafka's brokers do.
     """
-    current = image.configs.get(resource, {})
     changes: dict[str, str | None] = {}
     for change in {config.name: config for config in configs}.values():
         check_record_limit(changes)

@@ -136,7 +136,8 @@ def _topic_entries(image: MetadataImage, config: ControllerConfig, topic: str) -
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{topic}' does not exist.")
     layers = broker_configs(image, config)
     defaults, overrides = topic_defaults(layers, config.release), image.topic_configs(topic)
-    definitions = listed_topic_configs(config.release, overrides)
+    listed = listed_topic_configs(config.release, overrides)
+    definitions = (each for each in listed if not each.internal or each.name in overrides)
     return [_topic_entry(config.release, definition, overrides, defaults, layers) for definition in definitions]
 
 
@@ -148,7 +149,7 @@ def _topic_entry(
     layers: BrokerConfigs,
 ) -> DescribeConfigsResourceResult:
     name = definition.name
-    text = _normalized(name, own[name] if name in own else defaults[name], definition.type)
+    text = normalized(name, own[name] if name in own else defaults[name], definition.type)
     synonyms = []
     if definition.synonyms:
         # The release decides the default of a broker config that stands in by itself, as it does that of the topic's.
@@ -172,7 +173,7 @@ def _broker_entries(image: MetadataImage, config: ControllerConfig, name: str) -
         definition = definitions.get(key)
         text = merged.get(key, definition.default if definition is not None else None)
         if definition is not None and text is not None and not definition.internal:
-            text = _normalized(key, text, definition.type)
+            text = normalized(key, text, definition.type)
         entries.append(_broker_entry(config.release, key, text, layers, per_broker=True))
     return entries
 
@@ -206,7 +207,7 @@ def _group_entries(image: MetadataImage, config: ControllerConfig, group: str) -
         if definition.is_internal and name not in overrides:
             continue
         text = overrides.get(name, static.get(definition.synonym or "", definition.default))
-        text = _normalized(name, text, definition.type)
+        text = normalized(name, text, definition.type)
         source = ConfigSource.GROUP_CONFIG if name in overrides else ConfigSource.DEFAULT_CONFIG
         synonyms = [DescribeConfigsSynonym(name=name, value=text, source=source)]
         if config.release.shows_synonyms_of_group_configs:
@@ -230,7 +231,7 @@ def _client_metrics_entries(
     if config.release.shows_defaults_of_client_metrics:
         entries = []
         for name, (value_type, default) in CLIENT_METRICS_CONFIGS.items():
-            text = _normalized(name, configs.get(name, default), value_type)
+            text = normalized(name, configs.get(name, default), value_type)
             synonyms = [DescribeConfigsSynonym(name=name, value=text, source=source)] if name in configs else []
             entries.append(_entry(name, text, value_type, synonyms, read_only=False))
         return entries
@@ -292,7 +293,7 @@ def _from_own_name(synonyms: Iterable[DescribeConfigsSynonym], name: str) -> lis
     return kept
 
 
-def _normalized(name: str, text: str, value_type: ConfigType) -> str:
+def normalized(name: str, text: str, value_type: ConfigType) -> str:
     """Format a config value as Kafka prints it. An invalid value is returned unchanged."""
     try:
         return value_text(parse_value(name, text, value_type))

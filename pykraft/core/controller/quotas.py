@@ -72,7 +72,7 @@ def alter_client_quotas(
         for entry in request.entries:
             if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
-            entity = _entity(entry)
+            entity = entity_of(entry)
             if entries.setdefault(entity, entry) is not entry:
                 repeated.add(entity)
         refusals, records = yield from validated(time_slice, [*entries.items()], lambda ctx: partial(alter, ctx))
@@ -94,7 +94,7 @@ def alter_client_quotas(
     return in_time_slices(ctx, work)
 
 
-def _entity(entry: EntryData) -> QuotaEntity:
+def entity_of(entry: EntryData) -> QuotaEntity:
     """Convert a request entry's entity to its key in the image. If an entity type is repeated, the last name wins."""
     return tuple(sorted({part.entity_type: part.entity_name for part in entry.entity}.items()))
 
@@ -118,7 +118,7 @@ def _alter(
 ) -> list[ApiMessageAndVersion]:
     current = ctx.image.client_quotas.get(entity, {})
     only_removes = bool(current) and all(value is None for value in changes.values())
-    limits = _limits(entity, () if only_removes else unresolvable_hosts)
+    limits = quota_limits(entity, () if only_removes else unresolvable_hosts)
     records = []
     for key, value in changes.items():
         if value is None:
@@ -131,7 +131,7 @@ def _alter(
     return records
 
 
-def _limits(entity: QuotaEntity, unresolvable_hosts: Collection[str]) -> _Limits:
+def quota_limits(entity: QuotaEntity, unresolvable_hosts: Collection[str]) -> _Limits:
     """Return an entity's valid quota keys with their maxima. Raises ApiError INVALID_REQUEST for an invalid entity."""
     if not entity:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Invalid empty client quota entity")

@@ -348,6 +348,22 @@ class Release(NamedTuple):
         return self >= (3, 9)
 
     @property
+    def deletes_empty_client_znodes(self) -> bool:
+        """Whether a ZooKeeper-mode broker deletes the znode of a user, client or address that has lost its last entry.
+
+        Source: AdminZkClient.tryCleanQuotaNodes.
+        """
+        return self >= (3, 5)
+
+    @property
+    def checks_controller_before_config_writes(self) -> bool:
+        """Whether a ZooKeeper-mode broker writes no config while there is a KRaft controller, or none.
+
+        Source: KafkaZkClient.setOrCreateEntityConfigs.
+        """
+        return self >= (3, 7)
+
+    @property
     def requires_delete_policy_for_tiering(self) -> bool:
         """Whether a topic with remote.storage.enable=true needs cleanup.policy=delete.
 

@@ -39,7 +39,7 @@ ITERATIONS_MIN: Final = 4_096
 ITERATIONS_MAX: Final = 16_384
 
 
-type _Change = ScramCredentialDeletion | ScramCredentialUpsertion
+type ScramChange = ScramCredentialDeletion | ScramCredentialUpsertion
 
 
 class ScramMechanism(IntEnum):
@@ -65,8 +65,8 @@ def alter_user_scram_credentials(
     """
 
     def work(time_slice: TimeSlice) -> TimeSliced[AlterUserScramCredentialsResponseData]:
-        changes: dict[str, list[_Change]] = {}
-        for change in chain[_Change](request.deletions, request.upsertions):
+        changes: dict[str, list[ScramChange]] = {}
+        for change in chain[ScramChange](request.deletions, request.upsertions):
             if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             changes.setdefault(change.name, []).append(change)
@@ -87,7 +87,7 @@ def alter_user_scram_credentials(
     return in_time_slices(ctx, work)
 
 
-def _change(ctx: OperationContext, changes: Sequence[_Change]) -> Records:
+def _change(ctx: OperationContext, changes: Sequence[ScramChange]) -> Records:
     """Validate one user's SCRAM change and return its record. Raises ApiError, also for more than one change."""
     _check(ctx, changes[0])
     if len(changes) > 1:
@@ -95,26 +95,32 @@ def _change(ctx: OperationContext, changes: Sequence[_Change]) -> Records:
     return [_record(changes[0])]
 
 
-def _check(ctx: OperationContext, change: _Change) -> None:
+def _check(ctx: OperationContext, change: ScramChange) -> None:
     """Validate a SCRAM credential deletion or upsertion. Raises ApiError."""
     if not ctx.image.metadata_version.is_scram_supported:
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "The current metadata.version does not support SCRAM")
+    check_change(change)
+    if isinstance(change, ScramCredentialDeletion) and ScramKey(change.mechanism, change.name) not in ctx.image.scram:
+        raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, "Attempt to delete a user credential that does not exist")
+
+
+def check_change(change: ScramChange) -> None:
+    """Validate the fields of a deletion or upsertion, whatever credentials exist. Raises ApiError."""
     if not change.name:
         raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty")
     if change.mechanism not in _MECHANISMS:
         raise ApiError(ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism")
     if isinstance(change, ScramCredentialDeletion):
-        if ScramKey(change.mechanism, change.name) not in ctx.image.scram:
-            raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, "Attempt to delete a user credential that does not exist")
-    elif change.iterations < ITERATIONS_MIN:
+        return
+    if change.iterations < ITERATIONS_MIN:
         raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations")
-    elif change.iterations > ITERATIONS_MAX:
+    if change.iterations > ITERATIONS_MAX:
         raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
-    elif not change.salted_password:
+    if not change.salted_password:
         raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "Empty salted password")
 
 
-def _record(change: _Change) -> ApiMessageAndVersion:
+def _record(change: ScramChange) -> ApiMessageAndVersion:
     if isinstance(change, ScramCredentialDeletion):
         removal = RemoveUserScramCredentialRecord(name=change.name, mechanism=change.mechanism)
         return ApiMessageAndVersion(removal, 0)

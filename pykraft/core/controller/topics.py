@@ -5,13 +5,14 @@ Source: ReplicationControlManager.createTopics and deleteTopics, ControllerApis.
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import cache, partial
 from typing import Final
 
 from pykraft.common.topic_names import topic_name_problem
 from pykraft.core.controller.alter_configs import create_topic_configs
 from pykraft.core.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
+from pykraft.core.controller.configs.controller_config import ControllerConfig
 from pykraft.core.controller.configs.effective import describe_topic_configs
 from pykraft.core.controller.errors import (
     RECORDS_PER_USER_OPERATION_MAX,
@@ -23,6 +24,7 @@ from pykraft.core.controller.errors import (
 from pykraft.core.controller.mutation_quotas import UNBOUNDED, MutationQuota
 from pykraft.core.controller.partitions import NewPartitions
 from pykraft.core.controller.placement import check_manual_assignment
+from pykraft.core.controller.releases import Release
 from pykraft.core.controller.result import ControllerResult, OperationContext
 from pykraft.core.controller.time_slices import (
     ENTRY_RESPONSE_US,
@@ -57,16 +59,21 @@ CONFIGS_SINCE_VERSION: Final = 5
 """The first CreateTopics version whose response describes the topic."""
 
 
-class _TopicNames:
+class TopicNames:
     """Validates new topic names against the existing ones, including collisions of `.` and `_` in metric names."""
 
-    def __init__(self, image: MetadataImage) -> None:
-        self._image = image
+    def __init__(self, existing: Collection[str]) -> None:
+        self._existing = existing
         self._unified: dict[str, str] | None = None
+
+    def add(self, name: str) -> None:
+        """Take note of a name that has been added to the existing ones."""
+        if self._unified is not None:
+            self._unified[name.replace(".", "_")] = name
 
     def check(self, name: str) -> None:
         """Validate a new topic's name. Raises ApiError TOPIC_ALREADY_EXISTS or INVALID_TOPIC_EXCEPTION."""
-        if name in self._image.topics_by_name:
+        if name in self._existing:
             raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
         problem = topic_name_problem(name)
         if problem is not None:
@@ -74,9 +81,7 @@ class _TopicNames:
         if "." not in name and "_" not in name:
             return
         if self._unified is None:
-            self._unified = {
-                other.replace(".", "_"): other for other in self._image.topics_by_name if "." in other or "_" in other
-            }
+            self._unified = {other.replace(".", "_"): other for other in self._existing if "." in other or "_" in other}
         other = self._unified.get(name.replace(".", "_"))
         if other is not None:
             raise ApiError(
@@ -104,7 +109,7 @@ def create_topics(
     created: dict[str, CreatableTopicResult] = {}
 
     def validator(ctx: OperationContext) -> Callable[[CreatableTopic], Records]:
-        names = _TopicNames(ctx.image)
+        names = TopicNames(ctx.image.topics_by_name)
         new_partitions = NewPartitions(ctx)
 
         def create(topic: CreatableTopic) -> Records:
@@ -147,8 +152,6 @@ def _permitted(
 ) -> TimeSliced[tuple[list[CreatableTopic], list[CreatableTopicResult]]]:
     """Return the topics that the requester may create, and error results for duplicate or forbidden topics."""
     may_create_all = authorize(AclOperation.CREATE, AclResourceType.CLUSTER, CLUSTER_NAME)
-    is_invalid = time_slice.ctx.config.release.refuses_own_topic_as_invalid
-    own_topic_refusal = ErrorCode.INVALID_REQUEST if is_invalid else ErrorCode.TOPIC_AUTHORIZATION_FAILED
     occurrences = Counter(topic.name for topic in request.topics)
     permitted: list[CreatableTopic] = []
     refused = [
@@ -162,13 +165,28 @@ def _permitted(
         if occurrences[topic.name] > 1:
             continue
         if topic.name == METADATA_TOPIC:
-            message = f"Creation of internal topic {METADATA_TOPIC} is prohibited."
-            refused.append(_refused(topic.name, own_topic_refusal, message))
+            refusal = own_topic_refusal(time_slice.ctx.config.release)
+            refused.append(_refused(topic.name, refusal.code, refusal.message))
         elif not may_create_all and not authorize(AclOperation.CREATE, AclResourceType.TOPIC, topic.name):
             refused.append(_refused(topic.name, ErrorCode.TOPIC_AUTHORIZATION_FAILED, "Authorization failed."))
         else:
             permitted.append(topic)
     return permitted, refused
+
+
+def own_topic_refusal(release: Release) -> ApiError:
+    """Return the error for a new topic with the name of the metadata log."""
+    code = ErrorCode.INVALID_REQUEST if release.refuses_own_topic_as_invalid else ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    return ApiError(code, f"Creation of internal topic {METADATA_TOPIC} is prohibited.")
+
+
+def new_topic_configs(topic: CreatableTopic) -> dict[str, str]:
+    """Return the configs that a new topic asks for. Raises ApiError INVALID_CONFIG if one has no value."""
+    without_value = [config.name for config in topic.configs if config.value is None]
+    if without_value:
+        message = f"Null value not supported for topic configs: {','.join(without_value)}"
+        raise ApiError(ErrorCode.INVALID_CONFIG, message)
+    return {config.name: config.value for config in topic.configs if config.value is not None}
 
 
 def _describer(ctx: OperationContext) -> Callable[[CreatableTopic], list[CreatableTopicConfigs]]:
@@ -205,12 +223,7 @@ def _create_topic(
     topic: CreatableTopic,
     new_partitions: NewPartitions,
 ) -> tuple[list[ApiMessageAndVersion], CreatableTopicResult]:
-    without_value = [config.name for config in topic.configs if config.value is None]
-    if without_value:
-        message = f"Null value not supported for topic configs: {','.join(without_value)}"
-        raise ApiError(ErrorCode.INVALID_CONFIG, message)
-    configs = {config.name: config.value for config in topic.configs if config.value is not None}
-    config_records = create_topic_configs(ctx, topic.name, configs)
+    config_records = create_topic_configs(ctx, topic.name, new_topic_configs(topic))
     if topic.assignments:
         placements = _manual_placements(ctx, topic, new_partitions)
         no_active_replica = ErrorCode.INVALID_REPLICA_ASSIGNMENT
@@ -304,13 +317,9 @@ def delete_topics(
     exists or which name an id has. Results are in no particular order, as in Kafka. Each partition is charged to
     `quota`. If the quota is exceeded, the topic gets THROTTLING_QUOTA_EXCEEDED.
 
-    Raises TooManyRecordsError. With delete.topic.enable=false, raises ApiError TOPIC_DELETION_DISABLED (INVALID_REQUEST
-    before v3).
+    Raises TooManyRecordsError, and the ApiError of `check_deletion_enabled`.
     """
-    if not ctx.config.delete_topic_enable:
-        code = ErrorCode.INVALID_REQUEST if api_version < 3 else ErrorCode.TOPIC_DELETION_DISABLED
-        message = default_message(ErrorCode.TOPIC_DELETION_DISABLED, "The controller has delete.topic.enable=false.")
-        raise ApiError(code, message)
+    check_deletion_enabled(ctx.config, api_version)
     may_delete_all = authorize(AclOperation.DELETE, AclResourceType.CLUSTER, CLUSTER_NAME)
     names = Counter(request.topic_names)
     names.update(state.name for state in request.topics if state.name is not None and state.topic_id == ZERO_UUID)
@@ -359,6 +368,14 @@ def delete_topics(
         return DeleteTopicsResponseData(responses=responses)
 
     return in_time_slices(ctx, work)
+
+
+def check_deletion_enabled(config: ControllerConfig, api_version: int) -> None:
+    """With delete.topic.enable=false, raise ApiError TOPIC_DELETION_DISABLED (INVALID_REQUEST before v3)."""
+    if not config.delete_topic_enable:
+        code = ErrorCode.INVALID_REQUEST if api_version < 3 else ErrorCode.TOPIC_DELETION_DISABLED
+        message = default_message(ErrorCode.TOPIC_DELETION_DISABLED, "The controller has delete.topic.enable=false.")
+        raise ApiError(code, message)
 
 
 def _not_deleted(

@@ -11,8 +11,8 @@
 
 Simulated brokers are those of a test cluster, and `simulated_clients` and `effects` give a test that cluster's calls.
 Outside KRaft mode, `zookeeper_mode` registers such a broker through `zookeeper_sessions`, and supplies its metadata.
-`zookeeper_controller` and `zookeeper_requests` stand in for Kafka's ZooKeeper-mode controller, and `admin_requests`
-serves admin clients.
+`zookeeper_controller`, with its `controller_memory` and `control_batch`, and `zookeeper_requests` stand in for Kafka's
+ZooKeeper-mode controller. `admin_requests` serves admin clients.
 
 These invariants hold:
 

@@ -20,6 +20,7 @@ from pykraft.testing.migration.nodes import LocalNodes, edit_config, local_plan,
 from pykraft.testing.migration.ports import Ports
 from pykraft.testing.migration.serving import Serving
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers, cluster_id_in
+from pykraft.testing.migration.simulated_settings import is_ignored
 from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.toolkit.migration.orchestrator.following_check import FollowingCheck
@@ -158,7 +159,9 @@ class SimulatedNodes(LocalNodes):
 
 
 def check_values(settings: Mapping[str, str | None]) -> None:
-    """Raise ValueError for a heartbeat interval or a protocol version with which no simulated broker could start."""
+    """Raise FaultError for a setting that simulated brokers would ignore, and ValueError for an invalid one."""
+    if ignored := [key for key, value in settings.items() if is_ignored(key, value)]:
+        raise FaultError(CANNOT_OBEY.format(ignored[0]))
     if interval_ms := settings.get("broker.heartbeat.interval.ms"):
         int(interval_ms)
     if version := settings.get(IBP):

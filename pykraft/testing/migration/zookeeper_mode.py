@@ -3,9 +3,10 @@
 The image is composed as in Kafka 3.9:
 
 * Brokers and topics come from UpdateMetadata.
-* Topic configs, quotas and SCRAM credentials come from ZooKeeper at each request. A replica reads its topic's configs
-  when it starts, and again when a change notification names them.
-* ACLs and broker configs are read at the start, and again when a change notification names them.
+* Topic configs and SCRAM credentials come from ZooKeeper at each request. A replica reads its topic's configs when it
+  starts, and again when a change notification names them.
+* Quotas, ACLs and broker configs are read at the start, and again when a change notification names them. Only
+  DescribeClientQuotas shows the quotas that ZooKeeper has now.
 """
 
 import math
@@ -40,6 +41,7 @@ from pykraft.protocol.messages.alter_partition_response import AlterPartitionRes
 from pykraft.protocol.uuids import Uuid
 from pykraft.testing.clusters.cluster_layout import SESSION_TIMEOUT_MS
 from pykraft.testing.migration.admin_requests.changes import ZooKeeperChanges
+from pykraft.testing.migration.admin_requests.descriptions import amend
 from pykraft.testing.migration.admin_requests.routing import Router
 from pykraft.testing.migration.admin_requests.znode_image import ZnodeImage
 from pykraft.testing.migration.zookeeper_requests import ALTER_PARTITION_VERSION
@@ -89,12 +91,20 @@ class Incarnation:
         self._announced: set[str] = set()
         self._metadata_changed = Wakeup()
         zookeeper = self._sessions.zookeeper
-        current = ZnodeImage(zookeeper, passwords)
-        announced = ZnodeImage(zookeeper, passwords, lambda path: self._post(partial(self._announced.add, path)))
+        current = ZnodeImage(zookeeper, config.release, passwords)
+        announced = ZnodeImage(
+            zookeeper, config.release, passwords, lambda path: self._post(partial(self._announced.add, path))
+        )
         self._image = self._broker.zk_image = _Image(self._broker.broker_id, current, announced)
-        changes = ZooKeeperChanges(self._broker, config, self._sessions, current, passwords, self._metadata_changed)
+        changes = ZooKeeperChanges(self._broker, config, self._sessions, announced, self._metadata_changed)
         self.forwarder = Router(
-            server, mode_of(self._file), changes, self._sessions, shared.routers, self._image.read_znodes
+            server,
+            mode_of(self._file),
+            changes,
+            self._sessions,
+            shared.routers,
+            self._image.read_znodes,
+            partial(amend, current, config.release),
         )
 
     def follow(self, services: BrokerServices) -> None:
@@ -222,8 +232,8 @@ class _Image(MetadataImage):
         super().__init__()
         self._current, self._announced = current, announced
         self._own = {ConfigResource(ResourceType.BROKER, name): dict[str, str]() for name in ("", str(broker_id))}
-        entities = current.entities()
-        self.client_quotas, self.scram, self.acls = entities.client_quotas, entities.scram, announced.entities().acls
+        entities, applied = current.entities(), announced.entities()
+        self.client_quotas, self.scram, self.acls = applied.client_quotas, entities.scram, applied.acls
         self.configs = cast("Any", ChainMap(self._own, entities.configs))
         self.read_znodes()
 

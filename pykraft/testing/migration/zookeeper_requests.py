@@ -3,15 +3,14 @@
 Source: KafkaController (tryProcessAlterPartition, processAllocateProducerIds) in Kafka 3.9.
 """
 
-from collections.abc import Collection
-from contextlib import suppress
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_partition_request as asked
 from pykraft.protocol.messages import alter_partition_response as answered
 from pykraft.protocol.messages.allocate_producer_ids_response import AllocateProducerIdsResponseData
-from pykraft.protocol.uuids import uuid_to_text
+from pykraft.testing.migration.controller_memory import KnownTopic
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.fake.tree import Tree
@@ -23,13 +22,16 @@ BLOCK_SIZE: Final = 1000
 
 
 def alter_partition(
-    tree: Tree, live: Collection[int], request: asked.AlterPartitionRequestData
+    tree: Tree, topics: Mapping[str, KnownTopic], live: Collection[int], request: asked.AlterPartitionRequestData
 ) -> answered.AlterPartitionResponseData:
-    """Write the ISRs that a leader may change. Raises KeyError or ZnodeError if /controller_epoch is damaged."""
+    """Write the ISRs that a leader may change, for the `topics` that the controller knows.
+
+    Raises KeyError or ZnodeError if /controller_epoch is damaged.
+    """
     epoch = znodes.decode_controller_epoch(tree.nodes[paths.CONTROLLER_EPOCH].data)
     response = answered.AlterPartitionResponseData()
     for topic in request.topics:
-        is_known = _topic_id(tree, topic.topic_name) == uuid_to_text(topic.topic_id)
+        is_known = topic.topic_name in topics and topics[topic.topic_name].id == topic.topic_id
         results = [
             _alter(tree, live, epoch, request.broker_id, topic.topic_name, each)
             if is_known
@@ -38,12 +40,6 @@ def alter_partition(
         ]
         response.topics.append(answered.TopicData(topic_id=topic.topic_id, partitions=results))
     return response
-
-
-def _topic_id(tree: Tree, name: str) -> str | None:
-    with suppress(KeyError, ValueError):
-        return znodes.decode_topic_assignment(name, tree.nodes[paths.topic(name)].data).topic_id
-    return None
 
 
 def _alter(

@@ -2,31 +2,38 @@
 
 import math
 import threading
-from collections.abc import Sequence
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Final
 
+from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.polling import async_poll
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.values import is_enabled
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_response import AllocateProducerIdsResponseData
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData
 from pykraft.protocol.messages.alter_partition_response import AlterPartitionResponseData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataEndpoint
 from pykraft.testing.migration import zookeeper_requests
-from pykraft.testing.migration.zookeeper_controller import Deliver, Work, ZooKeeperController
+from pykraft.testing.migration.control_batch import Deliver, LiveBroker
+from pykraft.testing.migration.zookeeper_controller import UNCLEAN, News, ZooKeeperController
 from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acl_znodes import ResourceType
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from pykraft.zookeeper.fake.tree import Event
+from pykraft.zookeeper.fake.tree import Event, EventType
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData, failed_index
 
 RACK: Final = "broker.rack"
-_TOPIC_PARENTS: Final = (paths.BROKER_TOPICS, paths.CONFIG_TOPICS)
+REBALANCE: Final = "auto.leader.rebalance.enable"
+REBALANCE_INTERVAL: Final = "leader.imbalance.check.interval.seconds"
+FIRST_REBALANCE_S: Final = 5.0
+"""How long after its election Kafka's controller first checks the balance of the leaders, whatever the interval."""
+_FEATURES: Final = b'{"features":{},"version":2,"status":1}'
+_WATCHED: Final = (paths.CONTROLLER, f"{paths.BROKER_IDS}/", "/admin/", f"{paths.ISR_CHANGE_NOTIFICATION}/")
 
 
 class ZooKeeperSessions:
@@ -39,13 +46,14 @@ class ZooKeeperSessions:
         self.zookeeper = zookeeper
         self._configs: dict[int, KafkaConfig] = {}
         self._sessions: dict[int, int] = {}
-        self._receivers: dict[int, Deliver] = {}
-        self._controlled: object = None
-        """The brokers and the controller epoch for which ZooKeeper's controller has last updated all topics."""
-        self._has_news = False
-        """Whether a tool may have written something for ZooKeeper's controller since that last looked."""
-        self._changed_topics: set[str] = set()
-        self._altered: dict[str, set[int]] = {}
+        self._receivers: dict[int, LiveBroker] = {}
+        self._unclean: dict[int, dict[str, str | None]] = {}
+        """By broker, the dynamic UNCLEAN that it has read from its own config znode and from the default one."""
+        self._controller: ZooKeeperController | None = None
+        self._election: object = None
+        """What tells the controller's election from others: /controller with its creation, and the epoch."""
+        self._rebalance_at = math.inf
+        self._news = News()
         self._is_open = False
         self._woken = threading.Event()
         self._watcher = threading.Thread(target=self._watch, name="zookeeper-controller", daemon=True)
@@ -113,7 +121,10 @@ class ZooKeeperSessions:
                     self._write([Create(path, acls=WORLD_ALL)])
             self._configs[node_id], self._sessions[node_id] = config, self.zookeeper.new_session_id()
             if deliver is not None:
-                self._receivers[node_id] = deliver
+                self._receivers[node_id] = LiveBroker(self._sessions[node_id], _described(node_id, config), deliver)
+            self._unclean[node_id] = {
+                path: self._unclean_at(path) for path in map(paths.broker_config, (node_id, None))
+            }
             self._create_ephemeral(node_id, paths.broker_id(node_id), znodes.encode_broker_registration(registration))
 
     def expire(self, node_id: int) -> None:
@@ -128,35 +139,73 @@ class ZooKeeperSessions:
             if self.controller_id == node_id:
                 self._write([Delete(paths.CONTROLLER, ANY_VERSION)])
 
-    def control(self, asked: Work | None = None) -> None:
-        """Elect a ZooKeeper-mode controller if there is none, and let it act on changes and on what is `asked`."""
+    def control(self) -> None:
+        """Elect a ZooKeeper-mode controller if there is none, and let it act on what has changed."""
         with self.zookeeper.lock:
-            if self._is_open:
-                with suppress(znodes.ZnodeError, KeyError):  # A tool may have damaged or deleted one of Kafka's znodes.
-                    self._control(asked)
-            self._has_news, self._changed_topics, self._altered = False, set(), {}
+            if not self._is_open:
+                return
+            try:
+                self._control()
+            except znodes.ZnodeError, KeyError:  # A tool may have damaged or deleted one of Kafka's znodes.
+                self._controller = None
 
-    def _control(self, asked: Work | None) -> None:
-        registered = self._registered()
+    @contextmanager
+    def controlling(self) -> Iterator[ZooKeeperController | None]:
+        """Hold ZooKeeper's lock, and yield the controller, if one works. It catches up before and after the block."""
+        with self.zookeeper.lock:
+            self.control()
+            try:
+                yield self._controller
+            finally:
+                self.control()
+
+    def _control(self) -> None:
+        tree, registered = self.zookeeper.tree, self._registered()
         if registered and not self._has(paths.CONTROLLER):
             self._elect(registered[0])
-        holder, seen = self.controller_id, (registered, self._content(paths.CONTROLLER_EPOCH))
+        holder, news, self._news = self.controller_id, self._news, News()
         brokers = {each: self._receivers[each] for each in registered if each in self._receivers}
-        if holder in brokers and (seen != self._controlled or self._has_news or asked):
-            topics = self._changed_topics if seen == self._controlled else None
-            work, self._controlled = replace(asked or Work(), topics=topics, altered=self._altered), seen
-            live = [_live_broker(each, self._configs[each]) for each in brokers]
-            ZooKeeperController(self.zookeeper.tree, brokers, self._configs[holder], work).update_topics(live)
+        if holder not in brokers:
+            self._controller = None
+            return
+        config, election = (
+            self._configs[holder],
+            (holder, tree.nodes[paths.CONTROLLER].zxid, self._content(paths.CONTROLLER_EPOCH)),
+        )
+        if self._controller is None or election != self._election:
+            if not self._has(paths.FEATURE):
+                tree.multi([Create(paths.FEATURE, _FEATURES, acls=WORLD_ALL)], 0, ())
+            self._controller, self._election = ZooKeeperController(tree, holder, config), election
+            self._rebalance_at = (
+                real_time.monotonic() + FIRST_REBALANCE_S if is_enabled(config.get(REBALANCE, "true")) else math.inf
+            )
+            self._woken.set()
+        elif real_time.monotonic() >= self._rebalance_at:
+            self._rebalance_at = real_time.monotonic() + config.integer(REBALANCE_INTERVAL, 300)
+            self._controller.work(brokers, news, is_unclean=self._is_unclean(holder))
+            self._controller.rebalance()
+            news = News()
+        self._controller.work(brokers, news, is_unclean=self._is_unclean(holder))
+
+    def _is_unclean(self, node_id: int) -> bool:
+        dynamic = next(filter(None, self._unclean[node_id].values()), None)
+        return self._configs[node_id].boolean(UNCLEAN) if dynamic is None else is_enabled(dynamic)
+
+    def _unclean_at(self, path: str) -> str | None:
+        with suppress(znodes.ZnodeError):
+            return znodes.decode_config(path, self._content(path)).get(UNCLEAN)
+        return None
 
     def alter_partition(self, controller_id: int, request: AlterPartitionRequestData) -> AlterPartitionResponseData:
         """Return the response of the broker `controller_id`, which the sender takes for the controller."""
         with self.zookeeper.lock, suppress(znodes.ZnodeError, KeyError):
-            if self._reaches(request.broker_id, controller_id):
-                response = zookeeper_requests.alter_partition(self.zookeeper.tree, self._registered(), request)
+            if self._controller is not None and self._reaches(request.broker_id, controller_id):
+                topics = self._controller.memory.topics
+                response = zookeeper_requests.alter_partition(self.zookeeper.tree, topics, self._registered(), request)
                 for topic, results in zip(request.topics, response.topics, strict=True):
-                    if numbers := {each.partition_index for each in results.partitions if not each.error_code}:
-                        self._altered.setdefault(topic.topic_name, set()).update(numbers)
-                        self._wake()
+                    done = (each.partition_index for each in results.partitions if not each.error_code)
+                    self._news.altered.update((topic.topic_name, number) for number in done)
+                self._woken.set()
                 return response
         return AlterPartitionResponseData(error_code=ErrorCode.NOT_CONTROLLER)
 
@@ -176,24 +225,29 @@ class ZooKeeperSessions:
     def _notice(self, events: Sequence[Event]) -> None:
         for each in events:
             parent, _, name = each.path.rpartition("/")
-            if parent in _TOPIC_PARENTS:
-                self._changed_topics.add(name)
-            elif each.path.startswith(paths.CONTROLLER):
-                self._controlled = None
-            elif parent != paths.BROKER_IDS and not each.path.startswith("/admin/"):
+            if parent == paths.BROKER_TOPICS:
+                self._news.topics.add(name)
+            elif parent == paths.CONFIG_CHANGES and each.type is EventType.CREATED:
+                with suppress(znodes.ZnodeError):  # Kafka logs a damaged notification, and goes on.
+                    self._notice_config(znodes.decode_config_change(each.path, self._content(each.path)))
+            elif not each.path.startswith(_WATCHED):
                 continue
-            self._wake()
+            self._woken.set()
 
-    def _wake(self) -> None:
-        self._has_news = True
-        self._woken.set()
+    def _notice_config(self, entity: str) -> None:
+        path = f"{paths.CONFIG}/{entity}"
+        if paths.parent(path) == paths.CONFIG_TOPICS:
+            self._news.configured.add(path.rpartition("/")[2])
+        for known in self._unclean.values():
+            if path in known:
+                known[path] = self._unclean_at(path)
 
     def _watch(self) -> None:
         while self._is_open:
-            self._woken.wait()
+            due_s = math.inf if self._controller is None else self._rebalance_at - real_time.monotonic()
+            self._woken.wait(min(due_s, threading.TIMEOUT_MAX))
             self._woken.clear()
-            if self._has_news:
-                self.control()
+            self.control()
 
     def _create_ephemeral(self, node_id: int, path: str, data: bytes | None, *more: Op) -> None:
         """Create a znode in a broker's session. It replaces the znode that the cluster's first znodes may include."""
@@ -234,6 +288,6 @@ def _advertised(config: KafkaConfig) -> dict[str, HostPort]:
     return config.listeners | config.advertised_listeners
 
 
-def _live_broker(node_id: int, config: KafkaConfig) -> UpdateMetadataBroker:
+def _described(node_id: int, config: KafkaConfig) -> UpdateMetadataBroker:
     listeners = [UpdateMetadataEndpoint(each.port, each.host, name) for name, each in _advertised(config).items()]
     return UpdateMetadataBroker(id=node_id, endpoints=listeners, rack=config.get(RACK) or None)

@@ -77,6 +77,8 @@ keeps_epoch_when_last_isr_member_stays     -    -    -    -  yes  yes  yes  yes 
 completes_reassignment_with_all_in_sync    -    -    -    -  yes  yes  yes  yes  yes    -    -
 completes_smaller_set_with_all_in_sync     -    -    -    -  yes  yes  yes  yes  yes  yes  yes
 refuses_own_topic_as_invalid               -    -    -    -    -  yes  yes  yes  yes  yes  yes
+deletes_empty_client_znodes                -  yes  yes  yes  yes  yes  yes  yes  yes  yes  yes
+checks_controller_before_config_writes     -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 requires_delete_policy_for_tiering         -    -    -    -    -    -    -  yes  yes  yes  yes
 allows_tiering_without_cleanup           yes  yes  yes  yes  yes  yes  yes    -  yes  yes  yes
 has_client_metrics_configs                 -    -    -  yes  yes  yes  yes  yes  yes  yes  yes

@@ -237,7 +237,7 @@ def test_a_request_does_not_overwrite_a_damaged_entity(m, tool):
     ):
         assert {*tool.send(*request)} == {"UNKNOWN_SERVER_ERROR"}
     assert {path: json.loads(m.zookeeper.get(path)) for path in damaged} == damaged
-    assert m.zookeeper.get_children("/config/users") == ["u"], "a rejected request writes nothing"
+    assert m.zookeeper.get_children("/config/users") == ["a", "u"], "each entity has its own result"
 
     tool.write([("/config/users/u", config_znode({"consumer_byte_rate": "5"}))])
     assert tool.send(quotas.AlterClientQuotasRequestData(entries), 1) == []
@@ -273,7 +273,7 @@ def test_a_new_topic_replaces_a_leftover_config(m, tool, wanted):
 def test_a_reassignment_that_the_controller_skips_is_an_error(m, tool, path):
     intact = m.zookeeper.get(path)
     m.zookeeper.set(path, b"{")
-    assert tool.send(*move("orders", [2, 1])) == ["UNKNOWN_SERVER_ERROR"]
+    assert {*tool.send(*move("orders", [2, 1]))} == {"UNKNOWN_SERVER_ERROR"}
     m.zookeeper.set(path, intact)
     assert tool.send(*move("orders", [2, 1])) == []
     assert json.loads(m.zookeeper.get("/brokers/topics/orders"))["partitions"] == {"0": [2, 1]}

@@ -44,6 +44,8 @@ PHASES = [
 def seen_by(tool, *, obeys):
     """Return all that a tool sees, and whether the cluster has finished its work."""
     znodes, described = tool.znodes(), [tool.described(each) for each in tool.m.brokers]
+    for each in described:
+        del each["leaders"]  # The order of the restarts decides them.
     is_busy = any(sorted(replicas) != isr for replicas, isr in described[0]["partitions"].values())
     is_busy |= described[0] != described[1] or len(described[0]["brokers"]) < 2
     for path, content in znodes.items():

@@ -31,14 +31,24 @@ TOPICS = "a", "b", "c.d", "c_d", PLAIN
 REPLICAS = [1], [2], [1, 2], [2, 1]
 WAIT_MS = 30_000
 REASSIGN, ELECT = "/admin/reassign_partitions", "/admin/preferred_replica_election"
-ENTITIES = [("client-id", "c")], [("user", "u")], [("user", "u"), ("client-id", "c")], [("user", None)]
-ENTITY_PATHS = [f"/config/{each}" for each in ("clients/c", "users/u", "users/u/clients/c", "users/<default>")]
+ENTITIES = (
+    [("client-id", "c")],
+    [("user", "u")],
+    [("user", "u"), ("client-id", "c")],
+    [("user", None)],
+    [("ip", "192.0.2.1")],
+)
+ENTITY_PATHS = [
+    f"/config/{each}"
+    for each in ("clients/c", "users/u", "users/u/clients/c", "users/<default>", "users/v", "ips/192.0.2.1")
+]
 WATCHED = [
     *(f"{parent}/{name}" for name in TOPICS for parent in ("/brokers/topics", "/config/topics", "/kafka-acl/Topic")),
     *(f"/kafka-acl-extended/prefixed/Topic/{name}" for name in TOPICS),
     *(f"/admin/delete_topics/{name}" for name in TOPICS),
     *ENTITY_PATHS,
     "/config/brokers/<default>",
+    "/config/brokers/1",
     REASSIGN,
     ELECT,
 ]
@@ -67,7 +77,7 @@ def admin_request(rng, *, in_dual_write):
     quota = quotas.OpData(
         pick(["producer_byte_rate"] * 4 + ["unknown"]), pick([1000.0, 2000.0]), rng.random() < 0.4 * (not in_dual_write)
     )
-    entity = [quotas.EntityData(*each) for each in pick(ENTITIES)]
+    entity = [quotas.EntityData(*each) for each in pick(ENTITIES[:-1])]
     change = configs.AlterConfigsResource(*resource, [configs.AlterableConfig(entry[0], pick([0, 0, 1]), entry[1])])
     credential = scram.ScramCredentialUpsertion("u", 1, pick([4096, 4096, 1]), b"salt", bytes(32))
     return pick(
@@ -142,6 +152,7 @@ class Tool:
 
     def __init__(self, m):
         self.m, self.zk, self._events = m, KazooClient(m.zookeeper.address, timeout=TIMEOUT_S), []
+        self._session = None
         self.zk.start(TIMEOUT_S)
 
     def close(self):
@@ -165,13 +176,18 @@ class Tool:
         return []
 
     def watch(self):
-        """Forget the earlier events, and set new watches."""
-        self._events = events = []
-        note = partial(lambda events, event: events.append((event.type, event.path)), events)
-        for each in [self.zk.exists_async(path, note) for path in WATCHED]:
+        """Forget the earlier events, and set the watches that have fired, or all after a new session."""
+        earlier, self._events = self._events, []
+        fired = {path for _, path in earlier}
+        is_new, self._session = self._session != self.zk.client_id, self.zk.client_id
+        for each in [self.zk.exists_async(path, self._note) for path in WATCHED if is_new or path in fired]:
             each.get()
         for path in WATCHED_PARENTS:
-            self.zk.get_children(path, note)
+            if (is_new or path in fired) and self.zk.exists(path):
+                self.zk.get_children(path, self._note)
+
+    def _note(self, event):
+        self._events.append((event.type, event.path))
 
     def events(self):
         return sorted(self._events)
@@ -181,19 +197,25 @@ class Tool:
         found = {}
         for path, result in [(path, self.zk.get_async(path)) for path in WATCHED]:
             with suppress(NoNodeError):
-                found[path] = content = json.loads(result.get()[0] or "{}")
+                data = result.get()[0]
+                found[path] = content = json.loads(data) if data and data.endswith(b"}") else {"data": data or b""}
                 if "acls" in content:
                     content["acls"].sort(key=str)
-                if "SCRAM-SHA-256" in content.get("config", ()):
-                    content["config"]["SCRAM-SHA-256"] = sorted(content["config"]["SCRAM-SHA-256"].split(","))
+                if "partitions" in content and path == REASSIGN:
+                    content["partitions"].sort(key=lambda each: (each["topic"], each["partition"]))
                 if path.startswith("/brokers/topics/"):
                     content["topic_id"] = len(content.get("topic_id", ""))
-                    content["isrs"] = {number: self._isr(path, number) for number in content["partitions"]}
+                    content["isrs"] = {
+                        each: self.zk.get_async(f"{path}/partitions/{each}/state") for each in content["partitions"]
+                    }
+        for content in found.values():
+            if "isrs" in content:
+                content["isrs"] = {number: self._isr(state) for number, state in content["isrs"].items()}
         return found
 
-    def _isr(self, topic, number):
+    def _isr(self, state):
         with suppress(NoNodeError):
-            return sorted(json.loads(self.zk.get(f"{topic}/partitions/{number}/state")[0])["isr"])
+            return sorted(json.loads(state.get()[0])["isr"])
         return None
 
     def described(self, broker):
@@ -202,10 +224,16 @@ class Tool:
         metadata = at(MetadataRequestData(None), 12)
         resources = [*(DescribeConfigsResource(2, name, None) for name in TOPICS), DescribeConfigsResource(4, "", None)]
         acls = at(DescribeAclsRequestData(1, None, 1, None, None, 1, 1), 3).resources
+        rates = at(DescribeClientQuotasRequestData(), 1)
         return {
             "brokers": sorted(each.node_id for each in metadata.brokers),
             "partitions": {
                 (topic.name, each.partition_index): (each.replica_nodes, sorted(each.isr_nodes))
+                for topic in metadata.topics
+                for each in topic.partitions
+            },
+            "leaders": {
+                (topic.name, each.partition_index): each.leader_id
                 for topic in metadata.topics
                 for each in topic.partitions
             },
@@ -217,10 +245,8 @@ class Tool:
             "acls": sorted(
                 (each.resource_name, each.pattern_type, acl.principal) for each in acls for acl in each.acls
             ),
-            "quotas": sorted(
-                str((sorted(map(str, each.entity)), each.values))
-                for each in at(DescribeClientQuotasRequestData(), 1).entries
-            ),
+            "quotas": error_names(rates)
+            or sorted(str((sorted(map(str, each.entity)), sorted(map(str, each.values)))) for each in rates.entries),
             "users": [
                 (each.user, each.credential_infos)
                 for each in at(DescribeUserScramCredentialsRequestData(None), 0).results

@@ -69,6 +69,8 @@ class TopicConfigRules:
             raise ConfigValueError(
                 f"conflict topic config setting min.compaction.lag.ms ({shortest}) > max.compaction.lag.ms ({longest})"
             )
+        if self._definitions["remote.storage.enable"].internal:  # Before 3.6, Kafka has no rules for tiered storage.
+            return
         if values["remote.storage.enable"]:
             _check_remote_storage(self._release, values, system_enabled=self._remote_storage_system_enabled)
         elif is_true(existing.get("remote.storage.enable", "")) and not values.get(

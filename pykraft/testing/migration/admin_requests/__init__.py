@@ -1,5 +1,7 @@
-"""Carries out the admin requests at the simulated brokers of a migration, while those are outside KRaft mode.
+"""How simulated brokers outside KRaft mode handle admin requests.
 
-`znode_image` converts the znodes. `routing` decides who carries out a change. If that is a broker, `changes` runs the
-KRaft controller's operation on the converted znodes, and writes the result back.
+`routing` decides who carries out a request, and `changes` does so under ZooKeeper's controller, through `topics`,
+`partitions`, `configs`, `clients` and `acls`. These share the rules for names, configs, quotas, credentials and ACLs
+with the KRaft controller. Their docstrings list what succeeds in only one of the two modes. `znode_image` and
+`descriptions` have what a broker tells its clients about the znodes.
 """

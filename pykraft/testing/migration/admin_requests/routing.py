@@ -54,11 +54,12 @@ class Router(Forwarder):
         sessions: ZooKeeperSessions,
         peers: Mapping[int, Router],
         before_request: Callable[[], None],
+        amend: Callable[[Message, object], None],
     ) -> None:
         super().__init__(server.channel, server.state.release)
         self.mode, self.changes = mode, changes
         self._broker, self._sessions, self._peers = server.state, sessions, peers
-        self._before_request = before_request
+        self._before_request, self._amend = before_request, amend
         self._refused: set[ApiKey] = set()
         self._at_controller: set[trio.CancelScope] = set()
 
@@ -73,6 +74,9 @@ class Router(Forwarder):
                 self._refused.add(key)
                 log.warning("Broker %d rejects a client. %s Leave out simulated=True.", self._broker.broker_id, reason)
             raise ApiError(ErrorCode.UNSUPPORTED_VERSION, reason)
+
+    def amend(self, request: Message, response: Message) -> None:
+        self._amend(request, response)
 
     @contextmanager
     def until_controller_moves(self) -> Iterator[None]:
@@ -105,7 +109,9 @@ class Router(Forwarder):
                 check_body(request, version)
             except ProtocolError as error:
                 raise NoResponseError(closes=True) from error
-        return encode_response(key, version, header.correlation_id, await router.changes.carry_out(request, version))
+        return encode_response(
+            key, version, header.correlation_id, await router.changes.carry_out(request, version, requester)
+        )
 
     async def send(self, request: Message) -> Any:
         """Return the response to a broker's own CreateTopics or AllocateProducerIds. Raises trio.TooSlowError."""

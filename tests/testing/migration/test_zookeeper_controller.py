@@ -1,0 +1,134 @@
+"""ZooKeeper's controller knows what Kafka's knows, and the brokers apply what Kafka's apply."""
+
+import json
+from contextlib import closing
+
+import pytest
+
+from pykraft import testing
+from pykraft.faults.errors import FaultError
+from pykraft.protocol.messages import create_partitions_request as more
+from pykraft.protocol.messages import create_topics_request as create
+from tests.support.waiting import until
+from tests.testing.migration.test_admin_clients import config_znode, leader_at, new_topic
+from tests.testing.migration.tool_stories import REASSIGN, WAIT_MS, Tool
+from tests.testing.migration.twins import QUICK, TIMEOUT_S
+
+CHANGE = "/config/changes/config_change_"
+UNCLEAN = "unclean.leader.election.enable"
+simulated_and_nightly_real = pytest.mark.parametrize(
+    "m",
+    [
+        pytest.param(True, marks=pytest.mark.integration),
+        pytest.param(False, marks=[pytest.mark.kafka, pytest.mark.nightly]),
+    ],
+    ids=["simulated", "real"],
+    indirect=True,
+)
+
+
+@pytest.fixture
+def m(request, tmp_path):
+    options = {"simulated": request.param, "leader_imbalance_check_interval_seconds": 1, **QUICK}
+    with testing.kafka_migration(tmp_path, **options) as migration:
+        yield migration
+
+
+@pytest.fixture
+def tool(m):
+    with closing(Tool(m)) as opened:
+        yield opened
+
+
+def wait(condition, what):
+    until(condition, what, deadline_s=TIMEOUT_S)
+
+
+def let_the_controller_catch_up(tool, broker_id=1):
+    """Create and await a topic. The controller works in order, so it has then seen all earlier writes."""
+    name = f"later-{len(tool.zk.get_children('/brokers/topics'))}"
+    wait(lambda: tool.send(*new_topic(name, broker_id)) == [], "a topic is created")
+    wait(lambda: leader_at(tool.m.broker(broker_id), name) == broker_id, "the broker has the topic")
+
+
+def replicas_of(tool, name):
+    return tool.described(tool.m.broker(1))["partitions"][name, 0][0]
+
+
+@simulated_and_nightly_real
+def test_edits_lie_dormant_until_an_election(m, tool):
+    assert tool.send(*new_topic("edited", 1)) == tool.send(*new_topic("moved", 1, 2)) == []
+    m.zookeeper.set("/brokers/topics/edited", json.dumps({"version": 1, "partitions": {"0": [1, 2]}}))
+    stuck, possible = (
+        {"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": each}]} for each in ([1, 9], [2])
+    )
+    tool.write([(REASSIGN, stuck)])
+    wait(lambda: 9 in replicas_of(tool, "moved"), "the first reassignment has begun")
+    m.zookeeper.set(REASSIGN, json.dumps(possible))
+    let_the_controller_catch_up(tool)
+    assert (replicas_of(tool, "edited"), replicas_of(tool, "moved")) == ([1], [1, 9, 2])
+    assert "topic_id" not in json.loads(m.zookeeper.get("/brokers/topics/edited"))
+    assert json.loads(m.zookeeper.get("/feature")) == {"features": {}, "version": 2, "status": 1}
+
+    m.zookeeper.delete("/controller")
+    wait(lambda: (replicas_of(tool, "edited"), replicas_of(tool, "moved")) == ([1, 2], [2]), "the edits apply")
+    assert "topic_id" in json.loads(m.zookeeper.get("/brokers/topics/edited"))
+
+
+@simulated_and_nightly_real
+def test_an_unclean_election_waits_for_a_valid_notification(m, tool):
+    def leader(name):
+        return json.loads(m.zookeeper.get(f"/brokers/topics/{name}/partitions/0/state"))["leader"]
+
+    assert tool.send(*new_topic("own", 2, 1)) == tool.send(*new_topic("default", 2, 1)) == []
+    m.broker(1).stop()
+    m.broker(2).stop()
+    m.broker(1).start()
+    wait(lambda: leader("own") == leader("default") == -1, "the partitions are offline")
+    tool.write([(f"/config/{each}", config_znode({UNCLEAN: "true"})) for each in ("topics/own", "brokers/<default>")])
+    tool.write([(CHANGE, {"version": 1, "entity_type": "brokers", "entity_name": "<default>"})])
+    let_the_controller_catch_up(tool)
+    assert leader("own") == leader("default") == -1
+
+    tool.write([(CHANGE, {"version": 1, "entity_type": "topics", "entity_name": "own"})])
+    wait(lambda: leader("own") == 1, "the topic's config applies")
+    assert leader("default") == -1
+    tool.write([(CHANGE, {"version": 2, "entity_path": "brokers/<default>"})])
+    wait(lambda: leader("default") == 1, "the default applies")
+
+
+@simulated_and_nightly_real
+def test_leaders_are_rebalanced_and_partly_given_racks_stop_the_placement(m, tool):
+    assert tool.send(*new_topic("preferred", 2, 1)) == []
+    m.broker(2).stop()
+    wait(lambda: leader_at(m.broker(1), "preferred") == 1, "the other replica leads")
+    m.broker(2).restart(broker_rack="b")
+    wait(lambda: leader_at(m.broker(1), "preferred") == 2, "the preferred replica leads again")
+    placed = create.CreateTopicsRequestData([create.CreatableTopic("placed", 3, 2)], WAIT_MS)
+    grown = more.CreatePartitionsRequestData([more.CreatePartitionsTopic("preferred", 2, None)], WAIT_MS)
+    assert tool.send(placed, 7) == tool.send(grown, 3) == ["UNKNOWN_SERVER_ERROR"]
+
+
+@simulated_and_nightly_real
+def test_a_quota_applies_only_after_its_notification(m, tool):
+    def creates(name):
+        topic = create.CreatableTopic(name, 20, 1)
+        return tool.send(create.CreateTopicsRequestData([topic], WAIT_MS), 7)
+
+    tool.write([("/config/clients/test", config_znode({"controller_mutation_rate": "0.1"}))])
+    assert creates("a") == creates("b") == []
+    tool.write([(CHANGE, {"version": 2, "entity_path": "clients/test"})])
+    names = iter("cdefghijklmnopqrstuvwxyz")
+    wait(lambda: creates(next(names)) == ["THROTTLING_QUOTA_EXCEEDED"], "the quota applies")
+
+
+@pytest.mark.integration
+def test_a_setting_that_simulated_brokers_would_ignore_is_refused(tmp_path):
+    refused = pytest.raises(FaultError, match=r"max\.connection\.creation\.rate: simulated brokers cannot obey")
+    with refused, testing.kafka_migration(simulated=True, max_connection_creation_rate=1):
+        pass
+    with testing.kafka_migration(tmp_path, simulated=True, leader_imbalance_per_broker_percentage=0) as m:
+        for settings in {"controlled_shutdown_enable": False}, {"super_users": "User:admin"}:
+            with pytest.raises(FaultError, match="simulated brokers cannot obey"):
+                m.broker(1).restart(**settings)
+        assert m.broker(1).is_running
