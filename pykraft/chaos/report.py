@@ -214,7 +214,7 @@ def stage_lines(stages: Sequence[StageRow]) -> list[str]:
         client = f" ({each.waiting_client!r})" if each.waiting_client is not None else ""
         lack = "; not reached" if each.reached_s is None else "" if each.has_worked else "; no work was done"
         stage = f"Stage {each.name}, from {each.at_s:.1f} s:"
-        lines.append(f"{stage:<34}clients waited up to {each.longest_wait_s:.1f} s{client}{lack}.")
+        lines.append(f"{stage:<33} clients waited up to {each.longest_wait_s:.1f} s{client}{lack}.")
     return lines
 
 

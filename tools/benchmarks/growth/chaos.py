@@ -1,42 +1,24 @@
-"""A chaos run through a migration. As a program, this is the run's application, which writes to each topic in turn."""
+"""Measures a chaos run through a migration."""
 
-import os
-import signal
 import sys
-import threading
-from itertools import count
+from contextlib import chdir
+from pathlib import Path
 from typing import Final
 
-from confluent_kafka import Producer
-
+from pykraft.lab.errors import LabError
 from tools.benchmarks.growth.processes import Cost, forked, run
 from tools.benchmarks.growth.stages import Target
 
 TOPICS: Final = 100
-ROUND_S: Final = 10.0
-"""The time in which the application writes once to each topic."""
+APPLICATION: Final = Path(__file__).with_name("chaos_producer.py")
 
 
 def migration_run(target: Target) -> Cost:
-    """Run the schedule `migration`. The number of topics and the application's rate both grow with the scale."""
+    """Run the schedule `migration`. The topics and the rate of records grow with the scale. Raises LabError."""
     topics = TOPICS * target.scale
     options = (f"--topic=topic-{number}:3" for number in range(topics))
-    return forked(run, "chaos", "--schedule=migration", *options, "--", sys.executable, "-m", __name__, topics)
-
-
-def _produce(topics: int) -> None:
-    stopping = threading.Event()
-    signal.signal(signal.SIGTERM, lambda *_: stopping.set())
-    servers = os.environ["KAFKA_BOOTSTRAP_SERVERS"]
-    producer = Producer({"bootstrap.servers": servers, "enable.idempotence": True, "log_level": 0})
-    producer.list_topics()
-    for number in count():
-        if stopping.wait(ROUND_S / topics):
-            break
-        producer.produce(f"topic-{number % topics}", str(number))
-        producer.poll(0)
-    producer.flush(5)
-
-
-if __name__ == "__main__":
-    _produce(int(sys.argv[1]))
+    with chdir(target.folder):
+        cost = forked(run, "chaos", "--schedule=migration", *options, "--", sys.executable, APPLICATION, topics)
+    if any(target.folder.glob("pykraft-chaos-*.toml")):  # The schedule is saved only after a finding.
+        raise LabError("the chaos run of a correct application has a finding")
+    return cost
