@@ -87,7 +87,7 @@ def topics_through_zookeeper():
         client = zookeeper()
         watcher = Producer({"bootstrap.servers": SERVERS, "client.id": "tenants", "log_level": 0})
         for number in count():
-            name = f"tenant-{number}"
+            name = f"tenant-{os.getpid()}-{number}"
             client.create(f"/config/topics/{name}", b'{"version":1,"config":{}}')
             client.create(f"/brokers/topics/{name}", b'{"version":1,"partitions":{"0":[1,2,3]}}')
             misses = 0

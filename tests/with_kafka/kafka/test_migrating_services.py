@@ -22,7 +22,7 @@ def test_the_faulty_services_break_in_the_same_stages_on_real_brokers(tmp_path, 
 
         def start(kind):
             errors = stack.enter_context((tmp_path / kind).open("w"))
-            environment = os.environ | addresses | {"TOPIC_WAIT_S": "30"}
+            environment = os.environ | addresses | {"TOPIC_WAIT_S": "15"}
             process = stack.enter_context(subprocess.Popen(command_of(kind, tmp_path), env=environment, stderr=errors))
             stack.callback(process.kill)
             return process
@@ -41,12 +41,15 @@ def test_the_faulty_services_break_in_the_same_stages_on_real_brokers(tmp_path, 
 
         correct, creator, _ = map(start, ("correct", "topics-through-zookeeper", "no-retries"))
         finder = restart_finder()
-        until(lambda: "tenant-3" in m.zookeeper.get_children("/brokers/topics"), deadline_s=WAIT_S)
+        until(lambda: f"tenant-{creator.pid}-3" in m.zookeeper.get_children("/brokers/topics"), deadline_s=WAIT_S)
         m.advance("quorum")
         finder = restart_finder(finder)
         assert (creator.poll(), errors_of("no-retries")) == (None, "")
 
+        # A topic that it wrote during the takeover would have no id, and would block the copy.
+        creator.kill()
         m.advance("dual-write")
+        creator = start("topics-through-zookeeper")
         finder = restart_finder(finder)
         assert creator.wait(WAIT_S) == 1
         assert "has not appeared" in errors_of("topics-through-zookeeper")
