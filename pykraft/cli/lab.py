@@ -29,6 +29,7 @@ from pykraft.cli.shared.common import (
 )
 from pykraft.cli.shared.termination import terminated_as_interrupted
 from pykraft.common.path_checks import exists
+from pykraft.core.log.files import without_sync
 from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
@@ -338,9 +339,9 @@ def _serve_migration(options: argparse.Namespace, controllers: tuple[str, ...]) 
     prepare_all([each for each in (options.release, controller) if each != PYKRAFT], say)
     log_warnings()
     directory = _new_directory(options.data)
-    with closing(Output(sys.stdout.buffer, as_json=options.json)) as emit:
+    with without_sync(directory), closing(Output(sys.stdout.buffer, as_json=options.json)) as emit:
         trio.run(serve, options, controller, directory, emit)
-    if options.data is None:
+    if options.data is None:  # After an error it stays, since the message names a log there.
         shutil.rmtree(directory)
     return DONE
 

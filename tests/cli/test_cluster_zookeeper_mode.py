@@ -4,10 +4,16 @@ import json
 from contextlib import closing, contextmanager
 
 import pytest
+import trio
 from kazoo.client import KazooClient
 
-from pykraft.cli.main import main
+from pykraft.cli.cluster import prepare
+from pykraft.cli.cluster.process import run_cluster
+from pykraft.cli.main import main, parse
 from pykraft.common.ports import HeldPort
+from pykraft.core.log.files import is_synced
+from pykraft.testing.controllers.controller_handle import thread_of
+from pykraft.testing.migration.handle import stages_of
 from tests.cli.test_cluster import WAIT_S, deliver
 from tests.client_libraries.factories import Clients
 from tests.support.command import started
@@ -106,3 +112,16 @@ def test_a_dump_gives_its_metadata_without_logins_and_secrets():
 def test_an_option_that_cannot_be_obeyed_is_refused_by_name(words, message, capsys):
     assert main(["cluster", "--port", "0", *words.split()]) == 2
     assert message in capsys.readouterr().err
+
+
+def test_the_timing_and_the_controllers_are_kafkas_on_request_and_nothing_waits_for_the_disk():
+    async def use(m):
+        await trio.to_thread.run_sync(m.advance, "quorum")
+        config = thread_of(m.controller.controllers[3000]).config
+        assert (config.like_kafka, config.broker_session_timeout_ms) == (True, 9000)
+        assert config.controller_quorum_election_timeout_ms == 1000
+        assert stages_of(m).nodes.config(1)["zookeeper.session.timeout.ms"] == "18000"
+        assert not is_synced(m.controllers.log_dirs[0])
+
+    prepare(options := parse([*CLUSTER, "--brokers", "1", "--kafka-defaults", "--like-kafka"]))
+    trio.run(run_cluster, options, lambda event, **fields: None, use)

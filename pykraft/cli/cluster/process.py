@@ -1,7 +1,6 @@
 """Runs the cluster of `pykraft cluster`, with its request journal, HTTP control interface and web UI."""
 
 import argparse
-import tempfile
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, closing
 from functools import partial
@@ -21,6 +20,7 @@ from pykraft.server.node import Node
 from pykraft.testing.clusters.client_calls import faults_of
 from pykraft.testing.clusters.cluster_handle import Cluster
 from pykraft.testing.clusters.cluster_topics import StartTopic
+from pykraft.testing.controllers.start import directory_or_temporary
 lazy from pykraft.cli.cluster.zookeeper_mode import zookeeper_cluster
 lazy from pykraft.testing.http.brokers import BROKERS
 lazy from pykraft.testing.http.records import RECORDS
@@ -50,7 +50,7 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[An
     token = read_token(options.control_token)
     check_plan(options.faults)
     with ExitStack() as stack:
-        directory, sink = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="pykraft-"))), None
+        directory, sink = Path(stack.enter_context(directory_or_temporary(None))), None
         if options.journal:
             sink = stack.enter_context(closing(JournalFile(options.journal, "controller")))
         journal = Journal(sink=sink, requests_kept_max=REQUESTS_KEPT_MAX if options.control or options.ui else 0)
