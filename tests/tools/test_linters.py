@@ -70,10 +70,12 @@ def test_eslint(tmp_path):
 @needs("go", "gofmt")
 @pytest.mark.parametrize("packages", ["./docs/...", pytest.param("./...", marks=pytest.mark.nightly)])
 def test_gofmt_and_go_vet(tmp_path, packages):
-    """gofmt reads all files. To vet those outside the manual, Go compiles three Kafka libraries, which takes long."""
+    """gofmt reads all files. To vet those that use a Kafka library, Go compiles three of them, which takes long."""
     mistake = 'package main\nimport "fmt"\nfunc main() { fmt.Printf("%d", "text") }\n'
     copy = Copy(tmp_path, lambda path: path.suffix == ".go", "docs/mistake/main.go", mistake)
     copy.assert_only_the_mistake_is_found("gofmt", "-l", *copy.names)
+    if packages != "./...":
+        (copy.directory / "docs/examples/go/migration_test.go").unlink()
     # With an empty cache, most of the time goes into compiling the libraries, which is quicker without optimization.
     vet = "go", "vet", "-gcflags=all=-N -l -dwarf=false", packages
     copy.assert_only_the_mistake_is_found(*vet, CGO_ENABLED="0", GOTOOLCHAIN="local", GOFLAGS="-buildvcs=false")
