@@ -23,6 +23,7 @@ from pykraft.testing.migration.simulated_brokers import SimulatedBrokers, cluste
 from pykraft.testing.migration.simulated_settings import is_ignored
 from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
 from pykraft.testing.migration.thread_controllers import ThreadControllers
+from pykraft.testing.migration.zookeeper_controller import IMBALANCE_PERCENTAGE
 from pykraft.toolkit.migration.orchestrator.following_check import FollowingCheck
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import Kind
 from pykraft.toolkit.migration.preflight.tree import SurveyedCluster
@@ -162,7 +163,7 @@ def check_values(settings: Mapping[str, str | None]) -> None:
     """Raise FaultError for a setting that simulated brokers would ignore, and ValueError for an invalid one."""
     if ignored := [key for key, value in settings.items() if is_ignored(key, value)]:
         raise FaultError(CANNOT_OBEY.format(ignored[0]))
-    if interval_ms := settings.get("broker.heartbeat.interval.ms"):
-        int(interval_ms)
+    for number in filter(None, map(settings.get, ("broker.heartbeat.interval.ms", IMBALANCE_PERCENTAGE))):
+        int(number)
     if version := settings.get(IBP):
         metadata_version_from_text(version)

@@ -131,4 +131,6 @@ def test_a_setting_that_simulated_brokers_would_ignore_is_refused(tmp_path):
         for settings in {"controlled_shutdown_enable": False}, {"super_users": "User:admin"}:
             with pytest.raises(FaultError, match="simulated brokers cannot obey"):
                 m.broker(1).restart(**settings)
+        with pytest.raises(ValueError, match="ten"):
+            m.broker(1).restart(leader_imbalance_per_broker_percentage="ten")
         assert m.broker(1).is_running
