@@ -63,7 +63,8 @@ ENDPOINT = f"conformance endpoint --bootstrap-server {ADDRESS}"
 CONFORMANCE, DIFF = f"conformance controller {QUORUM}", f"zk diff {ZOOKEEPER} {QUORUM}"
 FAULTS = ("add on Fetch", "list", "remove 1", "release 1", "clear", "requests", "events", "brokers", "topics")
 FAULTS += ("fence 1", "unfence 1", "migration go", "restart", "wait 1", "check", "mark", "reset")
-FAULTS += ("inject move_leader", "injected", "end")
+FAULTS += ("inject move_leader", "injected", "end", "advance quorum", "rollback", "zk-diff", "zookeeper stop")
+FAULTS += ("broker kill 1", "controller kill 1", "leader", "kill-leader")
 TLS = "listeners=CONTROLLER://:0 controller.listener.names=CONTROLLER listener.security.protocol.map=CONTROLLER:SSL"
 CLUSTER = "cluster --port 0"
 SERVE = f"log serve {LOG} --isolate"
