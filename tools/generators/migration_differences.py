@@ -25,7 +25,8 @@ def render(page: str) -> str:
         if not entry.consequence:
             continue
         row = f"`{difference.label}`", entry.kafka
-        mark = " This is *ordinary*." * entry.is_ordinary + "".join(f" See {bug.value.issue}." for bug in entry.bugs)
+        mark = " This is *ordinary*." * entry.is_ordinary
+        mark += f" See {' and '.join(bug.value.issue for bug in entry.bugs)}." * bool(entry.bugs)
         consequence = f"{entry.consequence[0].upper()}{entry.consequence[1:]}.{mark}"
         if entry.not_reproduced:
             rows["timing"].append(row)

@@ -34,7 +34,7 @@ def test_a_cluster_started_from_a_zookeeper_dump_has_its_metadata_but_not_its_ad
 
 
 @pytest.mark.integration
-def test_a_broker_whose_disk_was_replaced_in_dual_write_restarts_first_so_that_no_partition_goes_offline():
+def test_a_broker_whose_disk_was_replaced_in_dual_write_restarts_first_so_that_the_migration_goes_on():
     with kafka_migration(simulated=True, like_kafka=False) as m:
         m.advance("dual-write")
         m.controller.create_topic("late", assignments=[[1, 2], [2, 1]])

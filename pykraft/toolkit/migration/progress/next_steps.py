@@ -72,7 +72,7 @@ def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: It
 
 
 def with_replaced_disks(image: MetadataImage) -> set[int]:
-    """Return the ZooKeeper-mode brokers that have an in-sync replica in a directory that they have not registered.
+    """Return the ZooKeeper-mode brokers that have a replica in a directory that they have not registered.
 
     Such a broker reports the directories of its new disk only in KRaft mode, and until then the controller does not
     elect it. So it has to restart before the brokers that it would take over from.
@@ -84,7 +84,7 @@ def with_replaced_disks(image: MetadataImage) -> set[int]:
         for topic in (image.topics_by_name.values() if brokers else ())
         for partition in topic.partitions.values()
         for id_, directory in zip(partition.replicas, partition.directories, strict=False)
-        if id_ in brokers and id_ in partition.isr and not brokers[id_].has_online_directory(directory)
+        if id_ in brokers and not brokers[id_].has_online_directory(directory)
     }
 
 

@@ -87,7 +87,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     needed_brokers: Collection[int] = ()
     """The brokers without which a partition falls below its minimum ISR."""
     with_replaced_disks: Collection[int] = ()
-    """The brokers that cannot lead some of their in-sync replicas until they are in KRaft mode."""
+    """The brokers that cannot lead some of their partitions until they are in KRaft mode."""
     missing_values: Sequence[str] = ()
     """The first of the `missing` values, as ZooKeeper and the log have them."""
     znode_repairs: Sequence[str] = ()
