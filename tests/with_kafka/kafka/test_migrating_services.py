@@ -54,7 +54,7 @@ def test_the_faulty_services_break_in_the_same_stages_on_real_brokers(tmp_path, 
         assert creator.wait(WAIT_S) == 1
         assert "has not appeared" in errors_of("topics-through-zookeeper")
 
-        m.advance("kraft-brokers")
+        m.advance("kraft-brokers", accept=[f"zookeeper-lacks:tenant-{creator.pid}-0"])  # It has left those znodes.
         assert restart_finder(finder).wait(WAIT_S) == 1
         assert "/brokers/ids has no brokers" in errors_of("brokers-from-zookeeper")
         assert "not sent" in errors_of("no-retries")
