@@ -27,6 +27,8 @@ class ReplicaRules:
     knows_full_requests: bool = True
     broker_epoch: Callable[[], int] = lambda: UNKNOWN_BROKER_EPOCH
     controller_epoch: int = -1
+    allows_log: Callable[[str], bool] = lambda _topic: True
+    """Whether the broker can create a log of a topic, for which it must parse the topic's config."""
 
     def admit(self, request: ControlRequest) -> ErrorCode:
         """Check a request's broker and controller epochs. Return the error, or adopt the controller epoch if valid."""
@@ -39,6 +41,7 @@ class ReplicaRules:
 
     def state_error(
         self,
+        topic: str,
         state: LeaderAndIsrPartitionState,
         topic_id: Uuid,
         held: LeaderAndIsrPartitionState | None,
@@ -55,7 +58,9 @@ class ReplicaRules:
             return ErrorCode.INCONSISTENT_TOPIC_ID
         if held is not None and state.leader_epoch < held.leader_epoch + (not is_from_kraft):
             return ErrorCode.STALE_CONTROLLER_EPOCH
-        return ErrorCode.NONE if self.broker_id in state.replicas else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        if self.broker_id not in state.replicas:
+            return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        return ErrorCode.NONE if log is not None or self.allows_log(topic) else ErrorCode.UNKNOWN_SERVER_ERROR
 
     def stop_error(self, leader_epoch: int, held: LeaderAndIsrPartitionState | None) -> ErrorCode:
         """Return a partition's error in StopReplica. A negative epoch, as for a deleted topic, is always accepted."""

@@ -94,7 +94,7 @@ class SimulatedReplicas:
         if self._rules is not None:
             held = self.partitions.get(key)
             error = self._rules.state_error(
-                state, topic_id, held, self.logs.get(key), is_from_kraft=request.is_kraft_controller
+                name, state, topic_id, held, self.logs.get(key), is_from_kraft=request.is_kraft_controller
             )
             if error or state == held or (held is not None and state.partition_epoch < held.partition_epoch):
                 return error

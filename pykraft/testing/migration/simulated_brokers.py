@@ -10,6 +10,7 @@ from typing import Final
 from pykraft.broker.broker import SimulatedBroker, clients_of, running, server_of
 from pykraft.broker.controller_client.channel import REQUEST_TIMEOUT_S
 from pykraft.broker.metadata.followed_log import FollowedLog
+from pykraft.broker.state import SimulatedBrokerError
 from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.descriptors import allow_descriptors
@@ -106,11 +107,15 @@ class SimulatedBrokers:
             fence_if_unfenced(self._leader(), node_id)
 
     def start(self, node_id: int) -> None:
-        if (broker := self.all.by_id.get(node_id)) is None:
-            self.all.add(self._place(node_id), None)
-        else:
-            self._configure(broker)
-            broker.start()
+        try:
+            if (broker := self.all.by_id.get(node_id)) is None:
+                self.all.add(self._place(node_id), None)
+            else:
+                self._configure(broker)
+                broker.start()
+        except SimulatedBrokerError:
+            self.check(node_id)  # A failure that the caller has been told does not fail `close` too.
+            raise
 
     def address(self, node_id: int) -> str:
         """Return the `host:port` that a broker gives to clients."""

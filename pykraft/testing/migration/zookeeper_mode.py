@@ -44,10 +44,11 @@ from pykraft.testing.migration.admin_requests.changes import ZooKeeperChanges
 from pykraft.testing.migration.admin_requests.descriptions import amend
 from pykraft.testing.migration.admin_requests.routing import Router
 from pykraft.testing.migration.admin_requests.znode_image import ZnodeImage
+from pykraft.testing.migration.unreadable_znodes import UnreadableZnodes
 from pykraft.testing.migration.zookeeper_requests import ALTER_PARTITION_VERSION
 from pykraft.testing.migration.zookeeper_sessions import ZooKeeperSessions
 from pykraft.toolkit.migration.orchestrator.plans.node_properties import mode_of
-from pykraft.toolkit.migration.settings.setting_readers import SECRET
+from pykraft.toolkit.migration.settings.setting_readers import AUTHORIZER, SECRET
 from pykraft.transport import Connection
 from pykraft.zookeeper import paths
 
@@ -70,7 +71,10 @@ class ZooKeeperModes:
 
 
 class Incarnation:
-    """The `ZooKeeperMode` of a broker from one start until it stops. It lives in the brokers' thread."""
+    """The `ZooKeeperMode` of a broker from one start until it stops. It lives in the brokers' thread.
+
+    Raises SimulatedBrokerError if ZooKeeper has a value with which Kafka's broker does not start.
+    """
 
     def __init__(
         self,
@@ -84,7 +88,13 @@ class Incarnation:
         self._server, self._broker = server, server.state
         self._session_timeout_s = self._file.integer("zookeeper.session.timeout.ms", SESSION_TIMEOUT_MS) / 1000
         knows_full_requests = releases.oldest([release, FULL_REQUESTS_SINCE]) == FULL_REQUESTS_SINCE
-        self._rules = ReplicaRules(self._broker.broker_id, knows_full_requests, lambda: server.state.epoch)
+        unreadable = UnreadableZnodes(self._sessions.zookeeper, self._broker.broker_id, config.release)
+        assert server.clients is not None
+        topics = {each.topic for each in server.clients.replicas.partitions.values()}
+        unreadable.check_start(topics, has_authorizer=self._file.is_set(AUTHORIZER))
+        self._rules = ReplicaRules(
+            self._broker.broker_id, knows_full_requests, lambda: server.state.epoch, allows_log=unreadable.allows_log
+        )
         self._token = trio.lowlevel.current_trio_token()
         self._inbox: deque[Callable[[], object]] = deque()
         """The requests of ZooKeeper's controller and the change notifications that the broker has yet to handle."""
@@ -188,7 +198,8 @@ class Incarnation:
         elif topics := {
             each.rpartition("/")[2] for each in self._announced if paths.parent(each) == paths.CONFIG_TOPICS
         }:
-            self._services.replicas.read_configs(topics)
+            # Kafka logs a config with an invalid value, and keeps the earlier one.
+            self._services.replicas.read_configs({*filter(self._rules.allows_log, topics)})
         self._announced.clear()
 
     def _read_broker_configs(self) -> None:

@@ -193,6 +193,11 @@ def test_a_damaged_znode_affects_only_its_entity(m, tool, data):
     assert tool.write([(path, data) for path in (*entities, "/brokers/topics/a")]) == []
     tool.write([("/config/changes/config_change_", data), ("/kafka-acl-changes/acl_changes_", b"Topic:a")])
     assert (tool.send(*new_topic("b", 1)), tool.send(*new_topic("a", 1))) == ([], ["TOPIC_ALREADY_EXISTS"])
+    if data.endswith((b"]", b"}")):  # Kafka's brokers take only what is no JSON for an empty znode.
+        with pytest.raises(testing.SimulatedBrokerError, match="exits at its start"):
+            m.broker(2).restart()
+        for path in entities:
+            m.zookeeper.delete(path)
     m.broker(2).restart()
     assert [name for name, _ in sorted(tool.described(m.broker(2))["partitions"])] == ["b", "orders"]
 

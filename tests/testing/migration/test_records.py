@@ -168,11 +168,13 @@ def test_producer_ids_come_from_zookeeper_then_from_the_log_and_after_a_rollback
     assert third > second
 
 
-def test_a_replica_obeys_a_topic_config_in_zookeeper_after_its_notification_and_skips_an_invalid_value(m):
-    config = {"max.message.bytes": "100", "segment.ms": "soon"}
+def test_a_replica_obeys_a_topic_config_in_zookeeper_after_its_notification_unless_a_value_is_invalid(m):
+    config, change = {"max.message.bytes": "100"}, {"version": 2, "entity_path": "topics/orders"}
+    m.zookeeper.set(paths.topic_config("orders"), json.dumps({"version": 1, "config": config | {"segment.ms": "soon"}}))
+    m.zookeeper.create(f"{paths.CONFIG_CHANGE_PREFIX}0000000098", json.dumps(change))
+    m.produce("orders", "x" * 200)
     m.zookeeper.set(paths.topic_config("orders"), json.dumps({"version": 1, "config": config}))
     m.produce("orders", "x" * 200)
-    change = {"version": 2, "entity_path": "topics/orders"}
     m.zookeeper.create(f"{paths.CONFIG_CHANGE_PREFIX}0000000099", json.dumps(change))
 
     def is_rejected():

@@ -114,11 +114,17 @@ def test_configs_and_ip_quotas_that_are_invalid_in_kafka_are_rejected_during_dua
 @migration()
 def test_a_config_value_that_brokers_cannot_parse_blocks_a_rollback_but_not_config_changes(kafka_migration):
     m = kafka_migration
+    m.advance("quorum")
+    m.controller.migration.hold(before="ZK_MIGRATION")
+    for broker in m.brokers:  # None would start with the values below.
+        broker.restart("migration", wait=False)
+    m.controller.migration.wait_held(60)
     write(m, "topics/orders", {"message.format.version": "3.9.", "min.insync.replicas": "two"})
     for address in "fe80::2%nosuch0", "0x7f.1":
         write(m, f"ips/{address}", {"connection_creation_rate": "9"})
     subjects = ["topics/orders/message.format.version", "topics/orders/min.insync.replicas", "ips/fe80::2%nosuch0"]
     accept = [f"zookeeper-lacks:{subject.replace('%', '%25')}" for subject in subjects]
+    m.controller.migration.go()
     m.advance("dual-write", accept=["copy-fails", *accept])
     m.controller.alter_configs({"retention.ms": "1000"}, topic="orders")
     assert m.zk_diff() == [f"UnreadableValue {subject}" for subject in subjects]
@@ -128,7 +134,8 @@ def test_a_config_value_that_brokers_cannot_parse_blocks_a_rollback_but_not_conf
     assert alter_quota(m, "ip", "fe80::2%nosuch0", "connection_creation_rate", None) == ErrorCode.NONE
     assert m.zk_diff() == [f"UnreadableValue {subjects[1]}"]
     assert m.zookeeper.get_children("/config/ips") == []
-    m.rollback(accept=[accept[1]])
+    with pytest.raises(testing.SimulatedBrokerError, match=r"invalid value for min\.insync\.replicas"):
+        m.rollback(accept=[accept[1]])
 
 
 @migration(controller_settings=AUTHORIZER)

@@ -37,7 +37,7 @@ def broker_start_failures(
         (path, keys)
         for path, node in tree.items()
         if path.startswith(f"{paths.CONFIG}/") and path not in reported
-        if (keys := _unreadable_keys(path, _config(node.data), brokers))
+        if (keys := unreadable_keys(path, node.data, brokers))
     ]
     for path, keys in found[:NAMED_ZNODES_MAX]:
         problem = (
@@ -59,7 +59,9 @@ def _config(data: bytes | None) -> Mapping[str, object]:
     return config if isinstance(config, dict) else {}
 
 
-def _unreadable_keys(path: str, config: Mapping[str, object], brokers: Collection[int]) -> list[str]:
+def unreadable_keys(path: str, data: bytes | None, brokers: Collection[int]) -> list[str]:
+    """Return the keys in a topic's or a quota's znode whose values one of `brokers` cannot parse at its start."""
+    config = _config(data)
     texts = {key: value for key, value in config.items() if isinstance(value, str)}
     match path.split("/")[2:]:
         case ["topics", _]:
