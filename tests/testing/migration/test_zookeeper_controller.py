@@ -9,10 +9,12 @@ from pykraft import testing
 from pykraft.faults.errors import FaultError
 from pykraft.protocol.messages import create_partitions_request as more
 from pykraft.protocol.messages import create_topics_request as create
+from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
+from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
 from tests.support.waiting import until
 from tests.testing.migration.test_admin_clients import config_znode, leader_at, new_topic
-from tests.testing.migration.tool_stories import REASSIGN, WAIT_MS, Tool
-from tests.testing.migration.twins import QUICK, TIMEOUT_S
+from tests.testing.migration.tool_stories import REASSIGN, WAIT_MS, Tool, error_names
+from tests.testing.migration.twins import QUICK, TIMEOUT_S, ask
 
 CHANGE = "/config/changes/config_change_"
 UNCLEAN = "unclean.leader.election.enable"
@@ -120,6 +122,28 @@ def test_a_quota_applies_only_after_its_notification(m, tool):
     tool.write([(CHANGE, {"version": 2, "entity_path": "clients/test"})])
     names = iter("cdefghijklmnopqrstuvwxyz")
     wait(lambda: creates(next(names)) == ["THROTTLING_QUOTA_EXCEEDED"], "the quota applies")
+
+
+@simulated_and_nightly_real
+def test_a_request_starts_from_the_acls_that_the_broker_knows(m, tool):
+    def grant(principal):
+        request = CreateAclsRequestData([AclCreation(2, "a", 3, principal, "*", 3, 3)])
+        assert error_names(ask(m.broker(1).address, request, 3)) == []
+
+    def wait_known(*principals):
+        for broker in m.brokers:
+            wait(lambda at=broker: [each[2] for each in tool.described(at)["acls"]] == [*principals], "ACLs are known")
+
+    path, acl = "/kafka-acl/Topic/a", {"principal": "User:z", "permissionType": "Allow", "operation": "Read"}
+    tool.write([(path, {"version": 1, "acls": [acl | {"host": "*"}]}), ("/kafka-acl-changes/acl_changes_", b"Topic:a")])
+    wait_known("User:z")
+    tool.zk.delete(path)
+    tool.write([(path, {"version": 1, "acls": [acl | {"host": "*", "principal": "User:lost"}]})])
+    grant("User:y")
+    wait_known("User:y", "User:z")
+    tool.zk.delete(path)
+    ask(m.broker(1).address, DeleteAclsRequestData([DeleteAclsFilter(2, "a", 3, None, None, 1, 1)]), 3)
+    wait_known()
 
 
 @pytest.mark.integration

@@ -5,7 +5,8 @@ and an ACL that two filters match is only in the result of the first. The KRaft 
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import batched
 from typing import Any, Final
 
@@ -48,7 +49,7 @@ def create_acls(ctx: AdminContext, request: CreateAclsRequestData) -> CreateAcls
     def add(resource: AclResource, entries: list[AclEntry]) -> None:
         if wrong := [each.principal for each in entries if ":" not in each.principal]:
             raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"The principal {wrong[0]} is not of the form Type:name.")
-        _write(ctx, resource, dict.fromkeys([*_stored(ctx, resource), *entries]))
+        _update(ctx, resource, lambda before: [*before, *entries])
 
     for resource, added in wanted.items():
         code, message = outcome(add, resource, [entry for entry, _ in added])
@@ -65,24 +66,25 @@ def delete_acls(ctx: AdminContext, request: DeleteAclsRequestData) -> DeleteAcls
         for each, result in zip(request.filters, response.filter_results, strict=True)
         if not result.error_code
     ]
-    known: defaultdict[AclResource, list[AclEntry]] = defaultdict(list)
-    for acl in ctx.announced.entities().acls.values():
-        known[_resource(acl)].append(_entry(acl))
-    for resource in dict.fromkeys([*known, *_named(each for each, _ in filters)]):
+
+    def without_matches(resource: AclResource, entries: Iterable[AclEntry]) -> list[AclEntry]:
+        kept = []
+        for entry in entries:
+            acl = _acl(resource, entry)
+            if (first := next((result for each, result in filters if each.matches(acl)), None)) is None:
+                kept.append(entry)
+            elif acl not in deleted:
+                deleted.add(acl)
+                first.matching_acls.append(shared.matching_acl(acl))
+        return kept
+
+    deleted: set[Acl] = set()
+    of_resources = [each._replace(principal=None, host=None, operation=ANY, permission_type=ANY) for each, _ in filters]
+    known = map(_resource, ctx.announced.entities().acls.values())
+    for resource in dict.fromkeys([*known, *_named(of_resources)]):
         some = _acl(resource, AclEntry("", "", Operation.ALL, PermissionType.ALLOW))
-        of_resource = [
-            (each, result)
-            for each, result in filters
-            if each._replace(principal=None, host=None, operation=ANY, permission_type=ANY).matches(some)
-        ]
-        if of_resource:
-            kept = dict.fromkeys(_stored(ctx, resource))
-            for entry in dict.fromkeys([*known[resource], *kept]):
-                acl = _acl(resource, entry)
-                if (first := next((result for each, result in of_resource if each.matches(acl)), None)) is not None:
-                    first.matching_acls.append(shared.matching_acl(acl))
-                    kept.pop(entry, None)
-            _write(ctx, resource, kept)
+        if any(each.matches(some) for each in of_resources):
+            _update(ctx, resource, partial(without_matches, resource))
     return response
 
 
@@ -130,13 +132,21 @@ def _stored(ctx: AdminContext, resource: AclResource) -> list[AclEntry]:
         raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error)) from error
 
 
-def _write(ctx: AdminContext, resource: AclResource, entries: Collection[AclEntry]) -> None:
-    """Write a resource's entries. Only a change is announced, but the writing broker always learns the result."""
-    has_changed, path = {*entries} != {*_stored(ctx, resource)}, resource.path
-    ctx.write(
-        [SetData(path, acl_znodes.encode_acl_entries(entries), ANY_VERSION) if entries else Delete(path, ANY_VERSION)]
-    )
+def _update(ctx: AdminContext, resource: AclResource, change: Callable[[list[AclEntry]], list[AclEntry]]) -> None:
+    """Change a resource's entries. Only a change is announced, but the writing broker always learns the result.
+
+    Kafka changes the entries that it knows, and reads the znode only if it knows none or its conditional write fails.
+    So it overwrites a znode that a tool has deleted and created again, if that has the same version as before.
+    """
+    path, named = resource.path, ctx.announced.entities().acls_named([resource.name]).values()
+    before = [_entry(each) for each in named if _resource(each) == resource]
+    entries, node = change(before), ctx.tree.nodes.get(path)
+    is_written = not entries if node is None else node.version == ctx.announced.versions.get(path)
+    if not (before and is_written):
+        entries = change(before := _stored(ctx, resource))
+    data = acl_znodes.encode_acl_entries(dict.fromkeys(entries))
+    ctx.write([SetData(path, data, ANY_VERSION) if entries else Delete(path, ANY_VERSION)])
     ctx.announced.note(path)
-    if has_changed:
+    if {*entries} != {*before}:
         prefix = paths.acl_change_prefix(resource.pattern_type)
         ctx.write([Create(prefix, acl_znodes.encode_acl_change(resource), sequential=True)])

@@ -86,6 +86,8 @@ class ZnodeImage:
         self._undo: dict[str, MetadataDelta] = {}
         """By an entity's path, the delta whose reversal takes it out of the image."""
         self.damaged: set[str] = set()
+        self.versions: dict[str, int] = {}
+        """The version that each entity's znode had when it was last read."""
         with zookeeper.lock:
             for path in self._nodes:
                 self.note(path)
@@ -106,8 +108,13 @@ class ZnodeImage:
 
     def note(self, path: str) -> None:
         """Read an entity's znode again. The caller holds ZooKeeper's lock."""
-        if path.startswith(self._prefixes):
-            self._changed[path] = self._nodes[path].data if path in self._nodes else None
+        if not path.startswith(self._prefixes):
+            return
+        if (node := self._nodes.get(path)) is None:
+            self._changed[path] = None
+            self.versions.pop(path, None)
+        else:
+            self._changed[path], self.versions[path] = node.data, node.version
 
     def broker_config(self, path: str, stored: Mapping[str, str]) -> dict[str, str]:
         """Return a stored broker config without what Kafka ignores: invalid entries, and unreadable passwords."""
