@@ -25,13 +25,14 @@ class ZkMetadata(msgspec.Struct, frozen=True):
     """The number of the request among those that all brokers of the process have applied."""
 
     def updated(self, request: UpdateMetadataRequestData) -> ZkMetadata:
-        """Return the metadata after a request. A topic with a new id loses the partitions of the old one."""
+        """Return the metadata after a request. Under KRaft's controller, a topic's new id drops its old partitions."""
         topics, by_id = dict(self.topics), dict(self.topics_by_id)
         for sent in request.topic_states:
             partitions = {}
             if (old := topics.pop(sent.topic_name, None)) is not None:
                 by_id.pop(old.id, None)
-                partitions = dict(old.partitions) if sent.topic_id in (old.id, ZERO_UUID) else {}
+                if sent.topic_id in (old.id, ZERO_UUID) or not request.is_kraft_controller:
+                    partitions = dict(old.partitions)
             for each in sent.partition_states:
                 if each.leader == LEADER_DURING_DELETE:
                     partitions.pop(each.partition_index, None)

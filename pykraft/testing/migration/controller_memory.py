@@ -62,6 +62,8 @@ class ControllerMemory:
     def __init__(self, tree: Tree, epoch: int) -> None:
         self._tree, self._epoch = tree, epoch
         self.topics: dict[str, KnownTopic] = {}
+        self._unread = {*tree.nodes[paths.BROKER_TOPICS].children}
+        """The topics of the election that are yet to be read. Only their partitions begin with the stored states."""
 
     def partitions(self, name: str | None = None) -> Iterator[PartitionName]:
         """Yield the partitions of one topic, which may be unknown, or of all topics."""
@@ -95,7 +97,9 @@ class ControllerMemory:
         for number in new:
             moves = stored.adding_replicas.get(number, []), stored.removing_replicas.get(number, [])
             replicas[number] = Replicas(stored.partitions[number], *moves)
-            self.read_state((name, number))
+            if name in self._unread:
+                self.read_state((name, number))
+        self._unread.discard(name)
         return [(name, number) for number in new]
 
     def _id_of(self, name: str, stored: TopicAssignment) -> Uuid:

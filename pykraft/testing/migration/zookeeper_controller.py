@@ -64,10 +64,12 @@ class ZooKeeperController:
         self.marked: set[str] = set()
         """The topics that wait for their deletion."""
         self._deleting: set[str] = set()
-        """Those of them whose running replicas are deleted. That begins when no reassignment is left."""
+        """Those of them whose running replicas are deleted."""
         self.memory = ControllerMemory(tree, self._epoch)
         for name in [*tree.nodes[paths.BROKER_TOPICS].children]:
             self.memory.read_topic(name)
+        self._postponed = {name for name in self.memory.topics if paths.delete_topic(name) in tree.nodes}
+        """The topics whose deletion waits for their reassignments. In Kafka, only a new controller waits for them."""
 
     def work(self, brokers: Mapping[int, LiveBroker], news: News, *, is_unclean: bool) -> None:
         """Act on the news, and send the brokers what has changed. `is_unclean` is the default of UNCLEAN."""
@@ -122,11 +124,11 @@ class ZooKeeperController:
         self._prefer(self._wanted.take_elections())
 
     def _send(self, *, is_forced: bool) -> None:
-        for name in sorted(self.marked - self._deleting):
-            if not self._is_moving(name):
-                self._deleting.add(name)
-                self._unsent |= dict.fromkeys(self.memory.partitions(name), False)
-                self._delete_live_replicas(name)
+        self._postponed = {*filter(self._is_moving, self._postponed)}
+        for name in sorted(self.marked - self._deleting - self._postponed):
+            self._deleting.add(name)
+            self._unsent |= dict.fromkeys(self.memory.partitions(name), False)
+            self._delete_live_replicas(name)
         batch, unsent, self._unsent = ControlBatch(self._id, self._epoch, self._brokers), self._unsent, {}
         for (name, number), has_command in unsent.items():
             if (topic := self.memory.topics.get(name)) and number in topic.states and number in topic.replicas:

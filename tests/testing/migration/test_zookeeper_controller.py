@@ -11,6 +11,7 @@ from pykraft.protocol.messages import create_partitions_request as more
 from pykraft.protocol.messages import create_topics_request as create
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
+from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from tests.support.waiting import until
 from tests.testing.migration.test_admin_clients import config_znode, leader_at, new_topic
 from tests.testing.migration.tool_stories import REASSIGN, WAIT_MS, Tool, error_names
@@ -122,6 +123,27 @@ def test_a_quota_applies_only_after_its_notification(m, tool):
     tool.write([(CHANGE, {"version": 2, "entity_path": "clients/test"})])
     names = iter("cdefghijklmnopqrstuvwxyz")
     wait(lambda: creates(next(names)) == ["THROTTLING_QUOTA_EXCEEDED"], "the quota applies")
+
+
+@simulated_and_nightly_real
+def test_a_deletion_does_not_wait_for_a_reassignment(m, tool):
+    assert tool.send(*new_topic("moved", 1)) == []
+    tool.write([(REASSIGN, {"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [9]}]})])
+    wait(lambda: replicas_of(tool, "moved") == [9, 1], "the reassignment has begun")
+    assert tool.send(DeleteTopicsRequestData(topic_names=["moved"], timeout_ms=WAIT_MS), 5) == []
+
+
+@simulated_and_nightly_real
+def test_a_partition_that_a_tool_has_dropped_stays_in_metadata_and_gets_no_new_state(m, tool):
+    path = "/brokers/topics/shrunk"
+    tool.write([(path, {"version": 1, "partitions": {"0": [1], "1": [1]}})])
+    let_the_controller_catch_up(tool)
+    tool.zk.set(path, json.dumps({"version": 1, "partitions": {"0": [1]}}).encode())
+    tool.zk.delete("/controller")
+    let_the_controller_catch_up(tool)
+    tool.zk.set(path, json.dumps(json.loads(tool.zk.get(path)[0]) | {"partitions": {"0": [1], "1": [1, 2]}}).encode())
+    let_the_controller_catch_up(tool)
+    assert tool.described(m.broker(1))["partitions"]["shrunk", 1] == ([1], [1])
 
 
 @simulated_and_nightly_real

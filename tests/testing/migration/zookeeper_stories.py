@@ -185,7 +185,6 @@ class Stories:
         if self.rng.random() < 0.1:
             named = self.pick([(None, bytes(15) + b"\x07"), ("a", bytes(15) + b"\x07"), (None, bytes(16))])
             return self._send(DeleteTopicsRequestData([DeleteTopicState(*named)], timeout_ms=WAIT_MS), 6)
-        # A topic that is being reassigned stays in Metadata, so the request runs into its timeout.
         request = DeleteTopicsRequestData(topic_names=self._some(self._name), timeout_ms=self._sometimes([0], 5_000))
         return self._send(request, 5)
 
