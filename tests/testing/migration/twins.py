@@ -17,8 +17,8 @@ TIMEOUT_S = 120
 QUICK = {"broker_heartbeat_interval_ms": 200, "replica_fetch_backoff_ms": 50, "replica_fetch_wait_max_ms": 100}
 
 
-def ask(address, request, version):
-    with BlockingConnection(*HostPort.parse(address), "test", TIMEOUT_S) as connection:
+def ask(address, request, version, timeout_s=TIMEOUT_S):
+    with BlockingConnection(*HostPort.parse(address), "test", timeout_s) as connection:
         return connection.ask(request, version, response_class(request.API_KEY))
 
 

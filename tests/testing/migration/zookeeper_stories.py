@@ -5,6 +5,7 @@ A step is a function that takes a `Tool`, and returns what the tool is told. `re
 
 import json
 import math
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import permutations
@@ -30,6 +31,7 @@ from tests.testing.migration.twins import ask
 
 UNCLEAN = "unclean.leader.election.enable"
 NO_BROKER = 9
+UNANSWERED_S = 2
 TOPIC_SETTINGS = [("retention.ms", "9000000"), ("retention.ms", " 8000000 "), ("cleanup.policy", "compact")]
 TOPIC_SETTINGS += [("cleanup.policy", "delete,compact"), (UNCLEAN, "true"), (UNCLEAN, "FALSE"), ("retention.ms", "-1")]
 TOPIC_SETTINGS += [("min.compaction.lag.ms", "9"), ("max.compaction.lag.ms", "5")]
@@ -54,6 +56,13 @@ def essence(value, name=""):
     return any(value) if name == "topic_id" else value
 
 
+def is_unanswered(request):
+    """Return whether Kafka's broker fails to send the response, as for AlterConfigs with a resource twice."""
+    if not isinstance(request, legacy.AlterConfigsRequestData):
+        return False
+    return len({(each.resource_type, each.resource_name) for each in request.resources}) < len(request.resources)
+
+
 @dataclass
 class Send:
     """A request to the `controller`, to any `other` running broker, or to the broker with an id."""
@@ -67,6 +76,10 @@ class Send:
         controller = ask(tool.m.broker(running[0]).address, MetadataRequestData([]), 12).controller_id
         other = next((each for each in running if each != controller), controller)
         address = tool.m.broker({"controller": controller, "other": other}.get(self.to, self.to)).address
+        if is_unanswered(self.request):  # The reference lists this bug. The effects are still compared.
+            with suppress(TimeoutError):
+                assert "INVALID_REQUEST" in error_names(ask(address, self.request, self.version, UNANSWERED_S))
+            return {"errors": []}
         response = ask(address, self.request, self.version)
         if {*error_names(response)} == {"NOT_CONTROLLER"}:  # The reference lists where that error differs.
             return {"errors": ["NOT_CONTROLLER"]}
