@@ -15,7 +15,7 @@ from pykraft.common.wording import some
 from pykraft.core.controller.configs.broker_definitions import REPLICATION_QUOTAS
 from pykraft.core.controller.configs.topic_definitions import topic_configs
 from pykraft.core.controller.releases import Release
-from pykraft.core.migration.client_entities import DOUBLE_QUOTAS, quota_value
+from pykraft.core.migration.client_entities import DOUBLE_QUOTAS, SCRAM_CODES, quota_value, scram_credential
 from pykraft.core.migration.rollback_losses import unreadable_topic_keys
 from pykraft.testing.migration.admin_requests.znode_image import stored_config
 from pykraft.toolkit.migration.preflight.broker_start import unreadable_keys
@@ -72,6 +72,9 @@ class UnreadableZnodes:
                 config = stored_config(path, data)
                 for key in DOUBLE_QUOTAS & config.keys():
                     quota_value(path, key, config[key])
+                if paths.parent(path) == paths.CONFIG_USERS and path != paths.user_config(None):
+                    for key in SCRAM_CODES.keys() & config.keys():  # Also a broker without SASL reads them.
+                        scram_credential(path, config[key])
             case ["brokers", name]:
                 keys = self._unreadable_broker_keys(path, name, stored_config(path, data))
         if keys:

@@ -28,6 +28,7 @@ FATAL = [
     ("/config/clients/c", config_znode({"producer_byte_rate": "1.5"})),
     ("/config/users/u", config_znode({"request_percentage": "half"})),
     ("/config/brokers/7", config_znode({"num.io.threads": 9})),
+    ("/config/users/u", config_znode({"SCRAM-SHA-256": "x"})),
     ("/config/brokers/all", config_znode({})),
     ("/config/brokers/2", config_znode({RATE: " 5"})),
     ("/kafka-acl/Topic/a", []),
@@ -36,7 +37,7 @@ FATAL = [
 HARMLESS = [
     ("/config/topics/gone", config_znode({"owner": "7d"})),
     ("/config/clients/c", b"{"),
-    ("/config/users/u", config_znode({"SCRAM-SHA-256": "x"})),
+    ("/config/users/<default>", config_znode({"SCRAM-SHA-256": "x"})),
     ("/config/brokers/2", config_znode({RATE: "1.0E7", "num.io.threads": "x"})),
     ("/config/brokers/7", config_znode({RATE: " 5"})),
     ("/kafka-acl/Topic/a", b"{"),
