@@ -166,6 +166,9 @@ def test_a_request_starts_from_the_acls_that_the_broker_knows(m, tool):
     tool.zk.delete(path)
     ask(m.broker(1).address, DeleteAclsRequestData([DeleteAclsFilter(2, "a", 3, None, None, 1, 1)]), 3)
     wait_known()
+    tool.write([(path, {"version": 1, "acls": [acl | {"host": "*"}]})])
+    ask(m.broker(1).address, DeleteAclsRequestData([DeleteAclsFilter(2, "a", 1, None, None, 1, 1)]), 3)
+    assert not tool.zk.exists(path), "a filter with a name and any pattern type finds an unannounced znode"
 
 
 @pytest.mark.integration

@@ -101,12 +101,9 @@ def _checked(
 
 def _named(filters: Iterable[AclFilter]) -> Iterable[AclResource]:
     for each in filters:
-        if (
-            each.resource_type in ResourceType
-            and each.pattern_type in paths.PatternType
-            and is_znode_name(each.resource_name or "")
-        ):
-            yield _resource(each)
+        if each.resource_type in ResourceType and is_znode_name(each.resource_name or ""):
+            patterns = (pattern for pattern in paths.PatternType if each.pattern_type in (pattern, ANY))
+            yield from (_resource(each._replace(pattern_type=pattern)) for pattern in patterns)
 
 
 def _resource(acl: Acl | AclFilter) -> AclResource:
