@@ -74,6 +74,7 @@ class ZooKeeperController:
     def work(self, brokers: Mapping[int, LiveBroker], news: News, *, is_unclean: bool) -> None:
         """Act on the news, and send the brokers what has changed. `is_unclean` is the default of UNCLEAN."""
         memory, has_other_brokers = self.memory, brokers != self._brokers
+        started = {each for each, broker in brokers.items() if self._brokers.get(each) != broker}
         may_elect_more = is_unclean and not self._is_unclean
         self._brokers, self._is_unclean = brokers, is_unclean
         for name in sorted(news.topics):
@@ -90,6 +91,7 @@ class ZooKeeperController:
                 self._unsent[key] = True
                 self._follow_brokers(key)
                 self._finish_move(key)
+                self._resume_move(key, started)
         for name in filter(lambda name: self._unclean_of(name, default=False), news.configured):
             for key in memory.partitions(name):
                 self._follow_brokers(key)
@@ -257,6 +259,12 @@ class ZooKeeperController:
         replicas = self._replicas(key)
         if replicas.is_moving and (state := self.memory.read_state(key)) and {*replicas.target} <= {*state.isr}:
             self._complete(key, state)
+
+    def _resume_move(self, key: PartitionName, started: set[int]) -> None:
+        """Raise the leader epoch of a reassignment to a broker that has started. To a new controller, all have."""
+        replicas = self._replicas(key)
+        if replicas.is_moving and started & {*replicas.target} and (state := self.memory.read_state(key)):
+            self._keep_only(key, state, replicas.all)
 
     def _complete(self, key: PartitionName, state: PartitionState) -> None:
         if target := self._replicas(key).target:

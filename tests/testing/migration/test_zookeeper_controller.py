@@ -183,3 +183,16 @@ def test_a_setting_that_simulated_brokers_would_ignore_is_refused(tmp_path):
         with pytest.raises(ValueError, match="ten"):
             m.broker(1).restart(leader_imbalance_per_broker_percentage="ten")
         assert m.broker(1).is_running
+
+
+@simulated_and_nightly_real
+def test_a_reassignment_resumes_with_a_new_leader_epoch_when_its_broker_starts(m, tool):
+    m.broker(2).stop()
+    let_the_controller_catch_up(tool)
+    assert tool.send(*new_topic("moved", 1)) == []
+    tool.write([(REASSIGN, {"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [2, 1]}]})])
+    wait(lambda: replicas_of(tool, "moved") == [2, 1], "the reassignment has begun")
+    state = "/brokers/topics/moved/partitions/0/state"
+    tool.zk.set(state, tool.zk.get(state)[0])  # The leader learns this version only with a new leader epoch.
+    m.broker(2).start()
+    wait(lambda: not tool.zk.exists(REASSIGN), "the reassignment ends")
