@@ -83,6 +83,10 @@ SERVERS = [
     "log follow log --from 0",
     "journal follow journal --json --from 2000-01-01T00:00:00Z",
 ]
+MIGRATION = f"cluster --mode zookeeper --brokers 1 --controllers 3 --port 0 --control {FREE} --json"
+STEPS = "advance dual-write", "leader wait_s=30", "kill-leader", "controller restart 3000", "broker restart 1"
+STEPS += "zookeeper stop", "zookeeper start", "zk-diff wait_s=30", "rollback"
+ON_A_MIGRATION = [f"faults {each} --control {{control}}" for each in STEPS]
 
 
 @contextmanager

@@ -1,5 +1,6 @@
 """Plants secrets in a cluster and its files, and looks for them in the output of every command, page and route."""
 
+import base64
 import html
 import json
 import re
@@ -12,7 +13,20 @@ import pytest
 from pykraft.cli import main as cli
 from pykraft.protocol.messages import alter_user_scram_credentials_request as scram
 from pykraft.protocol.messages import incremental_alter_configs_request as alter
-from tests.cli.command_site import CONFIGS, FREE, LINES, SALT, SECRET, SERVERS, ZOOKEEPER, command_names, running_site
+from tests.cli.command_site import (
+    CONFIGS,
+    FREE,
+    LINES,
+    MIGRATION,
+    ON_A_MIGRATION,
+    SALT,
+    SECRET,
+    SERVERS,
+    ZOOKEEPER,
+    command_names,
+    running_site,
+)
+from tests.cli.test_cluster_zookeeper_mode import zookeeper_of
 from tests.support.command import DEADLINE_S, send, started
 from tests.support.in_process import run
 from tests.support.proxies import open_directly
@@ -104,6 +118,28 @@ def test_no_server_shows_a_secret(line, site):
     assert leaks(site, "".join([*texts, server.rest, server.stderr])) == []
 
 
+def test_the_steps_of_a_migration_show_no_secret(site):
+    def znode(iterations):
+        key = base64.b64encode(SALT).decode()
+        credential = f"salt={key},stored_key={key},server_key={key},iterations={iterations}"
+        return json.dumps({"version": 1, "config": {"SCRAM-SHA-256": credential}}).encode()
+
+    def outputs(*lines):
+        return [run(*line.format(**server.ready).split(), *form).output for line in lines for form in ([], ["--json"])]
+
+    with started(*MIGRATION.split()) as server:
+        with zookeeper_of(server.ready) as zookeeper:
+            zookeeper.create("/config/users/ann", znode(4096))
+            texts = outputs(ON_A_MIGRATION[0])
+            zookeeper.set("/config/users/ann", znode(8192))
+            texts += outputs("faults zk-diff wait_s=0 --control {control}")
+            assert re.search(r"\bann\b", texts[-1])
+            texts += served(server.ready)
+            zookeeper.set("/config/users/ann", znode(4096))
+        texts += [run(*line.format(**server.ready).split()).output for line in ON_A_MIGRATION[1:]]
+    assert leaks(site, "".join([*texts, server.rest, server.stderr])) == []
+
+
 @pytest.mark.parametrize("options", [[], ["--json"], ["--journal", "recorded"]])
 def test_record_shows_no_secret(options, site):
     with started("record", "--listen", FREE, "--to", site.words["listener"], *options) as proxy:
@@ -124,7 +160,7 @@ def test_every_command_is_searched_or_has_no_metadata():
     searched = {
         name
         for name in commands
-        for line in (*LINES, *SERVERS, "controller ", "record ")
+        for line in (*LINES, *SERVERS, *ON_A_MIGRATION, "controller ", "record ")
         if line.startswith(f"{name} ")
     }
     assert {name for name in commands - searched if not name.startswith(WITHOUT_METADATA)} == set()

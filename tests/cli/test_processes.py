@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command_site import LINES, SERVERS, command_names, running_site
+from tests.cli.command_site import LINES, MIGRATION, ON_A_MIGRATION, SERVERS, command_names, running_site
 from tests.support.command import DEADLINE_S, PYKRAFT, started
 
 pytestmark = pytest.mark.integration
@@ -73,14 +73,19 @@ def test_each_command_runs_or_gives_its_own_refusal(words):
         assert (code != 0, word in output) == (True, True), (line, output)
 
 
-def test_the_commands_for_a_cluster_run():
-    with started("cluster", "--json", "--port", "0", "--control", "127.0.0.1:0") as cluster:
-        for line in ON_A_CLUSTER:
+@pytest.mark.parametrize(
+    ("server", "lines"),
+    [("cluster --json --port 0 --control 127.0.0.1:0", ON_A_CLUSTER), (MIGRATION, ON_A_MIGRATION)],
+    ids=["kraft", "migration"],
+)
+def test_the_commands_for_a_cluster_run(server, lines):
+    with started(*server.split()) as cluster:
+        for line in lines:
             code, output = run(line, cluster.ready)
             assert code == 0, (line, output)
 
 
 def test_every_command_runs_as_a_process():
     """The test of planted secrets starts the servers."""
-    lines = *AT_THE_SITE, *REFUSED, *ON_A_CLUSTER, *SERVERS, "controller", "record"
+    lines = *AT_THE_SITE, *REFUSED, *ON_A_CLUSTER, *ON_A_MIGRATION, *SERVERS, "controller", "record"
     assert {name for name in command_names() if not any(f"{line} ".startswith(f"{name} ") for line in lines)} == set()
