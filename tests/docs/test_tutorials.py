@@ -28,6 +28,19 @@ BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 SECOND_TERMINAL = "# in a second terminal"
 PORT = "9093"
 TIMEOUT_S = 240
+APPLICATION = """#!/usr/bin/env python
+import os, signal, time
+from confluent_kafka import Producer
+
+signals = []
+signal.signal(signal.SIGTERM, lambda number, _frame: signals.append(number))
+settings = {"enable.idempotence": True, "reconnect.backoff.max.ms": 200, "topic.metadata.refresh.interval.ms": 1000}
+producer = Producer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], **settings})
+while not signals:
+    producer.produce("orders", str(time.monotonic_ns()))
+    time.sleep(0.05)
+producer.flush()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -101,7 +114,12 @@ def test_the_readmes_examples_pass(environment, tmp_path):
     assert done.returncode == 0, done.stdout
     assert f"{len(tests)} passed" in done.stdout
 
-    [command] = [block for _, block in found if "\npykraft " in block]
+    chaos, command = [block for _, block in found if "\npykraft " in block]
+    (tmp_path / "app").write_text(APPLICATION, "utf-8")
+    (tmp_path / "app").chmod(0o755)
+    done = run("bash", "-e", "-c", chaos, timeout=TIMEOUT_S, **options)
+    assert (done.returncode, "finalized" in done.stdout) == (0, True), done.stdout
+
     with serving(f"pykraft controller --listen {address}", **options):
         done = run("bash", "-e", "-c", command, timeout=TIMEOUT_S, **options)
     assert done.returncode == 0, done.stdout

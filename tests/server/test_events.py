@@ -31,6 +31,7 @@ def test_the_event_table_matches_the_events_emitted_in_the_source() -> None:
                     reported.setdefault(name, set()).update(str(each.arg) for each in keywords)
     assert reported["change"] == {"None"}  # Its fields are those of a Change, given with `**`.
     reported["change"] = set(Change.__struct_fields__)
+    reported["ready"].remove("None")  # AfterReady passes on a cluster's own fields, which are not in this table.
     assert reported == {name: set(event.fields) for name, event in events.EVENTS.items()}
 
 
