@@ -66,12 +66,14 @@ def test_an_outage_of_zookeeper_delays_dual_writes_and_the_comparison_names_them
         m.post("/topics", name="late")
         code, text = faults(m, capsys, "zk-diff wait_s=0")
         assert (code, "late" in text) == (1, True)
-        for _ in range(2):
-            assert faults(m, capsys, "zookeeper stop") == (0, "")
-        m.post("/migration/go")
-        m.post("/topics", name="later")
         with closing(Clients(m.ready["bootstrap_servers"], "group")) as clients:
+            # A broker learns of a new topic only while ZooKeeper responds.
             assert deliver(clients.confluent_producer(), "late") == 0
+            for _ in range(2):
+                assert faults(m, capsys, "zookeeper stop") == (0, "")
+            m.post("/migration/go")
+            m.post("/topics", name="later")
+            assert deliver(clients.confluent_producer(), "late") == 1
         for _ in range(2):
             assert faults(m, capsys, "zookeeper start") == (0, "")
         assert faults(m, capsys, f"zk-diff wait_s={WAIT_S}") == (0, "no difference")
