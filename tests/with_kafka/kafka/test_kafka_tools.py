@@ -434,7 +434,7 @@ def test_the_cluster_and_api_versions_tools_print_the_same_as_with_kafka(sides: 
 
 
 def test_the_tools_for_offsets_and_groups_print_the_same_as_with_kafka(sides: ToolSides) -> None:
-    create(sides, "seen", "1:2")
+    create(sides, "seen", "1")  # Kafka's leader can miss that a follower has deleted records, and then times out.
     fill(sides, "seen", 300)
     same, two = sides.same, ("--topic", "seen")
     same("get-offsets", *B, *two, contains=["seen:0:300"], settles=True)
