@@ -9,6 +9,7 @@ import msgspec
 
 from pykraft.chaos.checks import Check
 from pykraft.chaos.evidence import KINDS, Kind
+from pykraft.chaos.faults import Advance, Rollback
 from pykraft.chaos.findings import Finding, context_lines, merged, stage_text
 from pykraft.common.junit import clean, document
 from pykraft.common.wording import and_more, counted
@@ -141,8 +142,7 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
 
 def headline(report: ChaosReport) -> str:
     """Return the verdict in one line."""
-    faults = sum(each.took_effect for each in report.faults)
-    run = f"{report.schedule}, {counted(faults, 'fault')} in {report.duration_s:.0f} s"
+    run = f"{report.schedule}, {_course(report)} in {report.duration_s:.0f} s"
     if flaws := merged(report.findings):
         records = Counter[Kind]()
         for finding in report.findings:
@@ -154,9 +154,18 @@ def headline(report: ChaosReport) -> str:
     else:
         passed = sum(each.result == "passed" for each in report.checks)
         verdict = f"No finding: {passed} of {len(report.checks)} kinds checked"
-    if abandoned := report.figures.records_abandoned:
+    if abandoned := sum(each.records for each in report.allowed if each.kind == "abandoned"):
         verdict += f"; {counted(abandoned, 'record was', 'records were')} sent and never stored"
     return f"{verdict} ({run})"
+
+
+def _course(report: ChaosReport) -> str:
+    """Return how many faults took effect, and how often a migration changed its stage."""
+    faults = sum(each.took_effect and each.name not in (Advance.name, Rollback.name) for each in report.faults)
+    if not report.stages:
+        return counted(faults, "fault")
+    changes = f"{counted(len(report.stages) - 1, 'change')} of stage"
+    return f"{changes} and {counted(faults, 'fault')}" if faults else changes
 
 
 def tone(report: ChaosReport) -> str:

@@ -200,7 +200,9 @@ def test_records_that_were_sent_but_never_stored_fail_a_run_unless_they_are_allo
         c.on("Produce", error="NOT_ENOUGH_REPLICAS")
         assert [produce(c.broker(1), b"a", b"b"), produce(c.broker(1), b"c")] == ["NOT_ENOUGH_REPLICAS", "NONE"]
     assert [each.kind for each in (run.report.allowed if options else run.report.findings)] == ["abandoned"]
-    assert "2 records were sent and never stored" in str(run.report).splitlines()[0]
+    headline = str(run.report).splitlines()[0]
+    assert headline.count("2 records") == 1
+    assert ("2 records were sent and never stored" if options else "2 records abandoned") in headline
     assert "without a flush" in str(run.report)
     passed = [each.get("name") for each in ET.fromstring(junit_xml([run.report])).iter("testcase") if not len(each)]
     assert passed == ["lost", "duplicated", "reordered", "crashed"]

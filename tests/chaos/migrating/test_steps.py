@@ -3,10 +3,12 @@
 from typing import get_args
 
 import pytest
+from msgspec.structs import replace
 
 from pykraft.chaos import faults as f
 from pykraft.chaos.history import History
 from pykraft.chaos.ledger import Ledger
+from pykraft.chaos.report import FaultRow, headline
 from pykraft.chaos.schedule import load_schedule
 from pykraft.chaos.seeded import seeded_schedule
 from pykraft.chaos.stages import StageLog, Wait, Work
@@ -141,3 +143,13 @@ def test_the_report_names_the_stage_and_the_step_of_a_finding(exited_s, stage, s
     assert f"stage: {stage}" in finding.message
     assert f"  stage    {stage}" in str(report)
     assert "Stage dual-write, from 20.0 s:    clients waited up to 2.0 s ('shop')." in str(report)
+
+
+@pytest.mark.parametrize(
+    ("others", "run"), [([], "2 changes of stage"), ([f.MoveLeader()], "2 changes of stage and 1 fault")]
+)
+def test_the_headline_counts_changes_of_stage_apart_from_faults(others, run):
+    steps = [f.Advance(stage="quorum"), *others, f.Rollback()]
+    rows = [FaultRow(number, each.name, "", [], number, number, None, None) for number, each in enumerate(steps, 1)]
+    report = replace(verdict(history_of("zookeeper", "quorum", "rollback")), faults=rows)
+    assert headline(report).endswith(f" (s, {run} in 30 s)")
