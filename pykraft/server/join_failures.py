@@ -70,6 +70,7 @@ class JoinFailureReporter:
         """Report a fetching node with a wrong cluster id or node id; otherwise start waiting for its registration.
 
         `has_leader` says whether this controller knows a leader, which shows that a majority shares its cluster id.
+        Without a leader, no broker can register.
         """
         node = request.replica_id if request.replica_id != -1 else request.replica_state.replica_id
         directories = (each.replica_directory_id for topic in request.topics for each in topic.partitions)
@@ -88,7 +89,7 @@ class JoinFailureReporter:
             self.report(node, host, reason, "Broker" if is_broker else "Node")
         elif node == self._node_id:
             self.report(node, host, f"{node} is the node.id of this controller; give the broker another one")
-        elif node not in self._registering and len(self._readers) < KEPT_MAX:
+        elif has_leader and node not in self._registering and len(self._readers) < KEPT_MAX:
             self._readers.setdefault(node, (monotonic_ms(), host))
 
     def note_registration(self, frame: bytes) -> None:

@@ -473,7 +473,10 @@ def _own_security(config: ControllerConfig, listener: str) -> ClientSecurity | N
 
 
 async def _unregistered(writer: Writer, quorum: QuorumDriver, nodes: frozenset[int]) -> frozenset[int]:
-    registered = await writer.read(lambda image: [*image.brokers, *image.controllers])
+    """Return those of `nodes` that have not registered, or none if this controller's image may be out of date."""
+    epoch, registered = await writer.read(lambda image: (image.epoch, [*image.brokers, *image.controllers]))
+    if quorum.leader_id is None or epoch != quorum.epoch:
+        return frozenset()
     return nodes.difference(registered, quorum.voter_ids)  # Before metadata.version 3.7, controllers do not register.
 
 

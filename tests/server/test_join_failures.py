@@ -1,6 +1,7 @@
 """Tests that a broker that cannot join the cluster is reported, with the cause and a remedy, at a limited rate."""
 
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -8,6 +9,7 @@ import trio
 import trio.testing
 
 import pykraft.testing
+from pykraft.core.image.metadata_image import MetadataImage
 from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -16,6 +18,7 @@ from pykraft.protocol.messages.broker_registration_request import BrokerRegistra
 from pykraft.protocol.messages.fetch_request import FetchRequestData, ReplicaState
 from pykraft.server import join_failures as module
 from pykraft.server.join_failures import REGISTRATION_MS_MAX, REPEAT_MS, JoinFailureReporter
+from pykraft.server.node import _unregistered
 from pykraft.testing import ControllerError, serve_controller
 from pykraft.transport import KafkaRequest
 from tests.server.client import DEADLINE_S, connected, fetch, header, registration
@@ -125,6 +128,36 @@ def test_a_voter_is_not_reported_as_an_unregistered_broker_in_release_3_6(monkey
             deadline_s=DEADLINE_S,
         )
     assert reported() == {"7"}
+
+
+async def test_a_broker_that_fetches_while_there_is_no_leader_is_not_reported(autojump_clock, nursery):
+    """That broker cannot register yet, and the election may end just before the check."""
+
+    async def unregistered(nodes):
+        return nodes
+
+    events = Events()
+    refusals = JoinFailureReporter(NODE_ID, "c", "k:9093", events)
+    nursery.start_soon(refusals.run, unregistered)
+    refusals.note_fetch(FetchRequestData(replica_id=5), ErrorCode.NONE, "h", has_leader=False)
+    read(refusals, 6)
+    await trio.sleep(REGISTRATION_MS_MAX / 1000 + 1)
+    assert [event["broker_id"] for event in events] == [6]
+
+
+@pytest.mark.parametrize(("leader_id", "image_epoch", "found"), [(2, 4, {7}), (2, 0, set()), (None, 4, set())])
+async def test_only_a_controller_that_follows_the_present_leader_takes_a_broker_for_unregistered(
+    leader_id, image_epoch, found
+):
+    """A controller that has just restarted, as in a migration's last stage, has no broker in its image yet."""
+    image = MetadataImage()
+    image.epoch = image_epoch
+
+    async def read_image(function):
+        return function(image)
+
+    quorum = SimpleNamespace(leader_id=leader_id, epoch=4, voter_ids=[1, 2, 3])
+    assert await _unregistered(SimpleNamespace(read=read_image), quorum, frozenset({3, 7})) == found
 
 
 async def test_the_join_failure_reporter_decodes_only_the_broker_id_of_a_registration_request(
