@@ -62,23 +62,30 @@ class Quorum:
         """Start all controllers, and wait for a leader and for pykraft's `ready` events. Raises LabError."""
         self._cluster_id = cluster_id
         for node_id in self.makes:
-            self.nodes[node_id] = self._start_one(node_id)
+            self.nodes[node_id] = self._start_one(node_id, self._zookeeper)
         for node in self.nodes.values():
             if isinstance(node, PykraftNode):
                 node.wait_ready()
         self.wait_leader()
         return self
 
+    def leave_zookeeper(self) -> None:
+        """Finalize the migration with a rolling restart without the ZooKeeper settings. Raises LabError."""
+        for node_id in self.makes:
+            self.nodes[node_id].stop()
+            self.nodes[node_id] = self._start_one(node_id, None)
+            self.wait_caught_up(node_id)
+
     def restart(self, node_id: int) -> None:
         """Start a killed controller and wait until it has caught up. Raises LabError."""
         self.nodes[node_id].process.start()
         self.wait_caught_up(node_id)
 
-    def _start_one(self, node_id: int) -> Node:
+    def _start_one(self, node_id: int, zookeeper: str | None) -> Node:
         options: dict[str, Any] = {
             "port": self._ports[node_id],
             "release": self._release,
-            "zookeeper": self._zookeeper,
+            "zookeeper": zookeeper,
             "wait": False,
         }
         implementation = self.makes[node_id]

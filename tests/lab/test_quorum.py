@@ -8,6 +8,8 @@ from pykraft.lab import quorum
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.quorum import PYKRAFT, Quorum
+from pykraft.testing import small_zookeeper
+from pykraft.testing.migration.simulated_brokers import cluster_id_in
 
 QUICK = {"controller.quorum.fetch.timeout.ms": 1000, "controller.quorum.election.timeout.ms": 150}
 
@@ -27,3 +29,15 @@ def test_another_controller_leads_when_one_is_killed(tmp_path: Path, monkeypatch
         monkeypatch.setattr(quorum, "LEADER_TIMEOUT_S", 0.1)
         with pytest.raises(LabError, match="waiting for an active controller"):
             controllers.wait_leader()
+
+
+@pytest.mark.integration
+def test_a_controller_restarts_without_its_zookeeper_settings(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    zookeeper = small_zookeeper()
+    request.addfinalizer(zookeeper.stop_listening)
+    with Lab(tmp_path) as lab:
+        controllers = Quorum(lab, (PYKRAFT,), zookeeper=zookeeper.address).start(cluster_id_in(zookeeper))
+        assert f"--zookeeper={zookeeper.address}" in controllers.nodes[3000].process.command
+        controllers.leave_zookeeper()
+        assert f"--zookeeper={zookeeper.address}" not in controllers.nodes[3000].process.command
+        assert controllers.wait_leader() == 3000
