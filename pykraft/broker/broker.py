@@ -4,13 +4,10 @@ Simulated brokers need no JVM, and hundreds of them run in one thread. Each send
 release sends. They work with pykraft and with Apache Kafka's controller.
 """
 
-import threading
-from annotationlib import Format, get_annotations
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import KW_ONLY, dataclass, field
-from functools import partial
+from dataclasses import dataclass, field, fields
+from functools import partial, wraps
 from operator import attrgetter
 from typing import Any, Final
 
@@ -19,12 +16,9 @@ import trio
 from pykraft.broker.background import BackgroundLoop
 from pykraft.broker.clients import ClientService
 from pykraft.broker.controller_client.channel import BACKOFF_S_MIN, REQUEST_TIMEOUT_S, is_from_standby
-from pykraft.broker.metadata.followed_log import FollowedLog
-from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
-from pykraft.broker.mode import BrokerMode
 from pykraft.broker.replication.isr import expand_isrs
 from pykraft.broker.server import WAIT_TIMEOUT_S, BrokerServer, start_servers
-from pykraft.broker.state import HOST, Answers, BrokerState, Partition, SimulatedBrokerError, Tap, known_release
+from pykraft.broker.state import HOST, BrokerFields, BrokerState, Partition, SimulatedBrokerError, known_release
 from pykraft.broker.switch_interval import short_switch_interval
 from pykraft.common import real_time
 from pykraft.common.descriptors import require_descriptors
@@ -56,21 +50,27 @@ RESTART_TIMEOUT_S: Final = 30.0
 """The default timeout of a restart. It is long, since a killed broker registers only after its old session expires."""
 
 
-def _fields_in_state[T](cls: type[T]) -> type[T]:
-    """Make each public field of a dataclass read and write the field of that name in the object's `_state`."""
+def _fields_in_state(cls: type[SimulatedBroker]) -> type[SimulatedBroker]:
+    """Give each object a `_state`, and make the fields of `BrokerFields` read and write those of that state."""
+    set_fields = cls.__init__
+
+    @wraps(set_fields)
+    def initialize(broker: SimulatedBroker, *arguments: Any, **settings: Any) -> None:
+        broker._state = BrokerState(-1, "", (HOST, 0))  # noqa: SLF001 - hidden from users, not from this module
+        set_fields(broker, *arguments, **settings)
 
     def store(broker: SimulatedBroker, value: object, name: str) -> None:
         setattr(broker._state, name, value)  # noqa: SLF001 - hidden from users, not from this module
 
-    for name in get_annotations(cls, format=Format.STRING):
-        if not name.startswith("_"):
-            setattr(cls, name, property(attrgetter(f"_state.{name}"), partial(store, name=name), doc=""))
+    setattr(cls, "__init__", initialize)  # noqa: B010 - mypy forbids the assignment to a method
+    for name in (each.name for each in fields(BrokerFields)):
+        setattr(cls, name, property(attrgetter(f"_state.{name}"), partial(store, name=name), doc=""))
     return cls
 
 
 @_fields_in_state
 @dataclass(slots=True, eq=False)
-class SimulatedBroker(Explained):
+class SimulatedBroker(BrokerFields, Explained):
     """A broker without a JVM: it registers, sends heartbeats, fetches the metadata log and responds to the controller.
 
     `pykraft.testing.simulated_brokers` runs several in a thread; in trio, `serve` runs one.
@@ -90,48 +90,7 @@ class SimulatedBroker(Explained):
     `is_metadata_stale`.
     """
 
-    _state: BrokerState = field(init=False, default_factory=lambda: BrokerState(-1, "", (HOST, 0)), repr=False)
-    """Stores the values of the public fields. It is declared first, so that it exists when `__init__` sets them."""
-    broker_id: int
-    cluster_id: str
-    controller: tuple[str, int]
-    _: KW_ONLY
-    controllers: Sequence[tuple[str, int]] = ()
-    release: str = "3.9.1"
-    kind: BrokerMode = "kraft"
-    rack: str | None = None
-    seed: int = 0
-    heartbeat_interval_s: float = 0.5
-    fetches: bool = True
-    tap: Tap | None = None
-    silent: bool = False
-    answers: dict[str, Callable[[Any, Any], Message]] = field(default_factory=Answers)
-    epoch: int = -1
-    fenced: bool = True
-    port: int = 0
-    running: bool = False
-    failure: str | None = None
-    refusals: Counter[str] = field(default_factory=Counter)
-    requests: Counter[str] = field(default_factory=Counter)
-    changed: threading.Condition = field(default_factory=threading.Condition, repr=False)
-    """The condition variable that is notified when the broker's state changes. Brokers may share one."""
-    listener_name: str = "PLAINTEXT"
-    """The name under which the broker registers its listener."""
-    inter_broker_protocol_level: int | None = None
-    """The metadata.version level of a broker in ZooKeeper mode; by default the highest of its release."""
-    host: str = HOST
-    """The address that the listener binds."""
-    advertised_host: str | None = None
-    """The host that the broker registers for clients and other brokers; by default `host`."""
-    advertised_port: int | None = None
-    """The port that the broker registers, such as that of a proxy; by default `port`."""
-    peer_host: str | None = None
-    """The host at which this broker reaches the other brokers; by default the one that each advertises."""
-    is_cut_off: bool = field(init=False)
-    is_replication_paused: bool = field(init=False)
-    is_metadata_stale: bool = field(init=False)
-    metadata_log: FollowedLog = field(init=False, repr=False)
-    zk_replicas: SimulatedReplicas = field(init=False, repr=False)
+    _state: BrokerState = field(init=False, repr=False)
     _server: BrokerServer = field(init=False, repr=False)
     _peers: list[SimulatedBroker] = field(init=False, default_factory=list, repr=False)
     """The brokers that run in the same thread; all of them share this list object."""
@@ -458,13 +417,20 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
 def join(broker: SimulatedBroker, peer: SimulatedBroker) -> None:
     """Start `broker` in the thread of the broker `peer`. Raises SimulatedBrokerError.
 
-    The new broker stops at the end of the `with running(...)` block that started that thread.
+    The new broker stops at the end of the `with running(...)` block that started that thread. If it does not start,
+    that block forgets it, so that the failure is raised only once.
     """
     server, other = server_of(broker), server_of(peer)
     server.loop, server.lifecycle.peers, broker._peers = other.in_thread(), other.lifecycle.peers, peer._peers  # noqa: SLF001 - hidden from users, not from this module
     broker._peers.append(broker)  # noqa: SLF001 - hidden from users, not from this module
     server.lifecycle.peers.append(server.lifecycle)
-    start_servers(server.loop, [server])
+    try:
+        start_servers(server.loop, [server])
+    except SimulatedBrokerError:
+        broker._peers.remove(broker)  # noqa: SLF001 - hidden from users, not from this module
+        server.lifecycle.peers.remove(server.lifecycle)
+        _release_ports([broker])
+        raise
 
 
 def _release_ports(brokers: Iterable[SimulatedBroker]) -> None:

@@ -54,8 +54,8 @@ class Answers(dict[str, Callable[[Any, Any], Message]]):
 
 
 @dataclass(slots=True, eq=False)
-class BrokerState:
-    """The state that a broker's components share. `SimulatedBroker` documents the fields that tests see."""
+class BrokerFields:
+    """The settings and the state of a broker that tests see. `SimulatedBroker` documents them."""
 
     broker_id: int
     cluster_id: str
@@ -79,21 +79,34 @@ class BrokerState:
     refusals: Counter[str] = field(default_factory=Counter)
     requests: Counter[str] = field(default_factory=Counter)
     changed: threading.Condition = field(default_factory=threading.Condition, repr=False)
+    """The condition variable that is notified when the broker's state changes. Brokers may share one."""
     listener_name: str = "PLAINTEXT"
+    """The name under which the broker registers its listener."""
     inter_broker_protocol_level: int | None = None
+    """The metadata.version level of a broker in ZooKeeper mode; by default the highest of its release."""
     host: str = HOST
+    """The address that the listener binds."""
     advertised_host: str | None = None
+    """The host that the broker registers for clients and other brokers; by default `host`."""
     advertised_port: int | None = None
+    """The port that the broker registers, such as that of a proxy; by default `port`."""
     peer_host: str | None = None
+    """The host at which this broker reaches the other brokers; by default the one that each advertises."""
     is_cut_off: bool = field(init=False, default=False)
     is_replication_paused: bool = field(init=False, default=False)
     is_metadata_stale: bool = field(init=False, default=False)
+    metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
+    zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
+
+
+@dataclass(slots=True, eq=False)
+class BrokerState(BrokerFields):
+    """The state that a broker's components share. Tests do not see the fields that this class adds."""
+
     has_missed_metadata: bool = field(init=False, default=False)
     """Whether the broker was cut off, and has not fetched up to the controller's high watermark since."""
     has_been_away: bool = field(init=False, default=False)
     """Whether the broker was cut off from the controller or skipped heartbeats since it last had a successful one."""
-    metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
-    zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
     zk_image: MetadataImage | None = field(init=False, default=None, repr=False)
     """The metadata with which a broker of a migration serves clients outside KRaft mode."""
     knows_quorum: bool = field(init=False, default=True)
