@@ -26,7 +26,7 @@ from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRe
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.server.handlers import describe_configs as handler
-from pykraft.server.handlers.alter_client_quotas import HOST_NAMES_MAX
+from pykraft.server.host_lookup import HOST_NAMES_MAX
 from pykraft.server.node import Node
 from pykraft.server.unsent import RECORDS_BYTES_MAX, UNSENT_BYTES_MAX
 from tests.server.client import connected, fetch, header, register

@@ -15,8 +15,15 @@ from pykraft.common.wording import some
 from pykraft.core.controller.configs.broker_definitions import REPLICATION_QUOTAS
 from pykraft.core.controller.configs.topic_definitions import topic_configs
 from pykraft.core.controller.releases import Release
-from pykraft.core.migration.client_entities import DOUBLE_QUOTAS, SCRAM_CODES, quota_value, scram_credential
+from pykraft.core.migration.client_entities import (
+    DOUBLE_QUOTAS,
+    SCRAM_CODES,
+    needs_lookup,
+    quota_value,
+    scram_credential,
+)
 from pykraft.core.migration.rollback_losses import unreadable_topic_keys
+from pykraft.server.host_lookup import look_up
 from pykraft.testing.migration.admin_requests.znode_image import stored_config
 from pykraft.toolkit.migration.preflight.broker_start import unreadable_keys
 from pykraft.zookeeper import acl_znodes, paths
@@ -75,6 +82,11 @@ class UnreadableZnodes:
                 if paths.parent(path) == paths.CONFIG_USERS and path != paths.user_config(None):
                     for key in SCRAM_CODES.keys() & config.keys():  # Also a broker without SASL reads them.
                         scram_credential(path, config[key])
+            case ["ips", name] if needs_lookup(path):
+                try:
+                    look_up(name)  # Kafka does not unescape the name.
+                except OSError, ValueError:
+                    raise ZnodeError(path, "is named after a host that does not resolve", "delete it") from None
             case ["brokers", name]:
                 keys = self._unreadable_broker_keys(path, name, stored_config(path, data))
         if keys:

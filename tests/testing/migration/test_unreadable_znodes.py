@@ -31,6 +31,8 @@ FATAL = [
     ("/config/users/u", config_znode({"SCRAM-SHA-256": "x"})),
     ("/config/brokers/all", config_znode({})),
     ("/config/brokers/2", config_znode({RATE: " 5"})),
+    ("/config/ips/%3A%3A1", config_znode({})),
+    ("/config/ips/fe80::2%nosuch0", config_znode({"connection_creation_rate": "9"})),
     ("/kafka-acl/Topic/a", []),
     ("/kafka-acl/Topic/a", {"version": 1, "acls": [ACL | {"principal": "z"}]}),
 ]
@@ -40,6 +42,8 @@ HARMLESS = [
     ("/config/users/<default>", config_znode({"SCRAM-SHA-256": "x"})),
     ("/config/brokers/2", config_znode({RATE: "1.0E7", "num.io.threads": "x"})),
     ("/config/brokers/7", config_znode({RATE: " 5"})),
+    ("/config/ips/localhost", config_znode({"connection_creation_rate": "100000"})),
+    ("/config/ips/<default>", config_znode({})),
     ("/kafka-acl/Topic/a", b"{"),
     ("/kafka-acl/Topic/b", {"version": 1, "acls": [ACL | {"operation": "Reed"}]}),
 ]
@@ -68,6 +72,17 @@ def test_a_broker_starts_only_if_it_can_read_the_znodes(m, tool):
     assert tool.write(HARMLESS) == []
     m.broker(2).start()
     let_the_controller_catch_up(tool, 2)
+
+
+@simulated_and_nightly_real
+def test_an_added_broker_that_failed_at_its_start_starts_once_the_znode_is_gone(m, tool):
+    path, content = FATAL[0]
+    assert tool.write([(path, content)]) == []
+    with pytest.raises(PykraftError, match="exit"):
+        m.add_broker()
+    tool.zk.delete(path)
+    m.broker(3).start()
+    let_the_controller_catch_up(tool, 3)
 
 
 @simulated_and_nightly_real

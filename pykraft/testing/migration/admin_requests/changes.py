@@ -17,7 +17,7 @@ from pykraft.core.image.model import NO_LEADER
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.handlers import create_partitions, create_topics, delete_topics
-from pykraft.server.handlers.alter_client_quotas import unresolvable_hosts
+from pykraft.server.host_lookup import unresolvable_hosts
 from pykraft.testing.migration.admin_requests import acls, clients, configs, partitions, topics
 from pykraft.testing.migration.admin_requests.context import AdminContext
 from pykraft.testing.migration.admin_requests.znode_image import ZnodeImage
