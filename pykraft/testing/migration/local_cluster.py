@@ -21,8 +21,6 @@ from pykraft.testing.migration.nodes import LocalNodes
 from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.testing.migration.voter_logs import most_advanced_image
 from pykraft.toolkit.migration.codes import Code
-from pykraft.toolkit.migration.findings import Finding
-from pykraft.toolkit.migration.orchestrator.behaviour_check import Occasion
 from pykraft.toolkit.migration.orchestrator.cluster import PlannedCluster
 from pykraft.toolkit.migration.orchestrator.decisions.state import ClusterState, NodeState
 from pykraft.toolkit.migration.orchestrator.decisions.steps import Action, Step
@@ -60,9 +58,6 @@ class LocalCluster(PlannedCluster):
 
     def file_problems(self, node: NodeState, mode: Mode) -> list[Reason]:
         return []
-
-    async def review(self, occasion: Occasion) -> list[Finding]:
-        return await super().review(occasion) if self.is_compared else []
 
 
 class FixtureCluster(LocalCluster):

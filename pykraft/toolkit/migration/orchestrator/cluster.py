@@ -118,6 +118,8 @@ class PlannedCluster:
     _nursery: trio.Nursery
     checks_hazards = True
     """Whether the migration waits for a controller's sync, and looks for the changes that Kafka's nodes get wrong."""
+    is_compared = True
+    """Whether a run compares the cluster's behaviour with its baseline between the restarts."""
 
     def __init__(
         self, plan: Plan, directory: Path, connect: Connect | None = None, *, execute: Execute | None = None
@@ -574,6 +576,8 @@ class PlannedCluster:
 
     async def review(self, occasion: Occasion) -> list[Finding]:
         """Record or compare the cluster's behaviour as of the last poll. Raises as `BehaviourCheck.review` does."""
+        if not self.is_compared:
+            return []
         assert self.state is not None
         assert self.log is not None
         nodes = Nodes(self.brokers[min(self.plan.brokers.hosts)], controller_addresses(self.controller), self.log)

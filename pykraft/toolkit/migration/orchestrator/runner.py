@@ -329,7 +329,7 @@ class Runner:
             if not step.is_urgent and now_s - ready_s < self._cluster.plan.settle_s:
                 # Registrations and ISRs may still be those from before the last restart.
                 await self._settle(step, begun_s)
-            elif not self._is_reviewed and (occasion := _occasion(step, self._phases)) is not None:
+            elif (occasion := self._due_review(step)) is not None:
                 if (outcome := await self._review(occasion, now_s - progress_s)) is not None:
                     return outcome  # Otherwise poll again: the comparison may have taken a long time.
             elif step.action is Action.DONE:
@@ -427,6 +427,10 @@ class Runner:
             if not is_expected(error) or isinstance(error, FormatVersionError):
                 raise
             return Step(Action.WAIT, progress.phase, reasons=(Wait.ERROR(error=error),))
+
+    def _due_review(self, step: Step) -> Occasion | None:
+        """Return the occasion of the comparison that `step` still needs, if any."""
+        return _occasion(step, self._phases) if self._cluster.is_compared and not self._is_reviewed else None
 
     async def _review(self, occasion: Occasion, waited_s: float) -> Outcome | None:
         """Compare the cluster's behaviour with the baseline. Return DIFFERS or TIMED_OUT to stop, or None to go on."""

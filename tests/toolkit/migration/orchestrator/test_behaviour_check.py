@@ -38,6 +38,8 @@ class ObservedCluster:
     ZooKeeper or the log holds.
     """
 
+    is_compared = True
+
     def __init__(self) -> None:
         self.plan, self.model, self.zookeeper = SimpleNamespace(settle_s=0), Cluster(), FakeZooKeeper()
         self.port = self.zookeeper.connect()

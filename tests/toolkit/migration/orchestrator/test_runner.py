@@ -23,6 +23,8 @@ from tests.toolkit.migration.orchestrator.model_cluster import TO_KRAFT, Cluster
 class TimedCluster:
     """A model cluster that executes steps and records their times. Replicas resync `sync_s` seconds after each step."""
 
+    is_compared = True
+
     def __init__(self, settle_s: float, sync_s: float) -> None:
         self.plan, self.sync_s = SimpleNamespace(settle_s=settle_s), sync_s
         self.cluster, self.times = Cluster(), [trio.current_time()]
@@ -128,6 +130,21 @@ async def test_a_long_wait_reads_all_of_zookeeper_in_few_of_its_polls(autojump_c
     assert await run(cluster, FORWARD[:2], timeout_s=1000) is Outcome.REACHED
     assert len(cluster.reads_s) < cluster.polls / 10
     assert max(later - earlier for earlier, later in pairwise(cluster.reads_s)) <= REUSE_S_MAX + 1
+
+
+@pytest.mark.parametrize(("is_compared", "polls_per_step"), [(True, 2), (False, 1)])
+async def test_only_a_comparison_of_the_behaviour_causes_a_second_poll_before_a_restart(is_compared, polls_per_step):
+    cluster = ComparingCluster()
+    cluster.is_compared, cluster.sync_s = is_compared, 0
+    polls, execute = [], cluster.execute
+
+    async def count_polls(step):
+        polls.append(cluster.polls)
+        await execute(step)
+
+    cluster.execute = count_polls
+    assert await run(cluster, FORWARD[:1], timeout_s=10) is Outcome.REACHED
+    assert polls[0] == polls_per_step
 
 
 class FailingCluster(TimedCluster):
