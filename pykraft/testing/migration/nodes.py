@@ -60,6 +60,9 @@ class LocalNodes(ABC):
     called with the id after the node has stopped and before it starts again.
     """
 
+    _may_checks_block = True
+    """Whether `runs` may block, so that `execute` has to call it in a thread."""
+
     def __init__(
         self,
         zookeeper: ZooKeeper,
@@ -137,7 +140,8 @@ class LocalNodes(ABC):
         action, _, number = command.partition(" ")
         node_id = int(number)
         if action == "check":
-            return 0 if await trio.to_thread.run_sync(self.runs, node_id) else 1
+            runs = await trio.to_thread.run_sync(self.runs, node_id) if self._may_checks_block else self.runs(node_id)
+            return 0 if runs else 1
         for step in self._steps_before_start(action, node_id):
             await trio.to_thread.run_sync(step, node_id, abandon_on_cancel=True)
         if action == "restart":

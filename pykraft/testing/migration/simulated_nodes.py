@@ -105,6 +105,7 @@ class SimulatedNodes(LocalNodes):
                     stored_bytes_max=None if serving is None else serving.stored_bytes_max,
                 )
             stack.callback(simulated.close)
+            self._may_checks_block = isinstance(simulated, LightBrokers)
             super().__init__(zookeeper, directory, plan, simulated, threads)
             self._stack = stack.pop_all()
 
