@@ -183,9 +183,12 @@ class Incarnation:
     def _apply(self, request: ControlRequest, version: int) -> Message:
         self._image.read_znodes()
         had_kraft_controller = self._broker.zk_replicas.metadata.has_kraft_controller
+        controller_id = self._broker.zk_replicas.metadata.controller_id
         response = self._requests.apply(request, version)
         if self._broker.zk_replicas.metadata.has_kraft_controller != had_kraft_controller:
             self.forwarder.on_controller_moved()
+        if self._broker.zk_replicas.metadata.controller_id != controller_id:
+            self._broker.link_changed.notify()  # A request may be waiting for this controller.
         self._metadata_changed.notify()
         return response
 

@@ -3,12 +3,11 @@
 import math
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import Final
 
 from pykraft.common import real_time
 from pykraft.common.address import HostPort
-from pykraft.common.polling import async_poll
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.values import is_enabled
 from pykraft.protocol.errors import ErrorCode
@@ -78,11 +77,9 @@ class ZooKeeperSessions:
 
     async def wait_connected(self) -> None:
         """Wait until ZooKeeper runs. Kafka's client of ZooKeeper also retries for ever."""
-
-        async def is_running() -> bool:
-            return self.zookeeper.is_running
-
-        await async_poll(is_running, math.inf)
+        if not self.zookeeper.is_running:
+            with closing(self.zookeeper.connect()) as client:
+                await client.session.wait_connected()
 
     @property
     def has_controller(self) -> bool:
@@ -210,9 +207,9 @@ class ZooKeeperSessions:
         return AlterPartitionResponseData(error_code=ErrorCode.NOT_CONTROLLER)
 
     def allocate_producer_ids(self, controller_id: int, broker_id: int) -> AllocateProducerIdsResponseData | None:
-        """Return a block of producer ids from the broker `controller_id`, or None if that cannot give one now."""
+        """Return a block of producer ids from the broker `controller_id`, or None if that is not the controller."""
         with self.zookeeper.lock:
-            if self.zookeeper.is_running and self._reaches(broker_id, controller_id):
+            if self._reaches(broker_id, controller_id):
                 return zookeeper_requests.allocate_producer_ids(self.zookeeper.tree, broker_id)
         return None
 

@@ -4,7 +4,8 @@ import asyncio
 import json
 import logging
 import warnings
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 
 import pytest
 from confluent_kafka import Producer
@@ -166,6 +167,21 @@ def test_producer_ids_come_from_zookeeper_then_from_the_log_and_after_a_rollback
     third, block = next_id(), znodes.decode_producer_id_block(m.zookeeper.get(paths.PRODUCER_ID_BLOCK))
     assert (first, second, third) == (0, 1000, block.block_start)
     assert third > second
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True], ids=["ZooKeeper is stopped", "the broker is cut off"])
+def test_a_request_for_producer_ids_waits_until_the_controller_can_allocate_them(m, is_cut_off):
+    with ThreadPoolExecutor() as pool, ExitStack() as fault:
+        if is_cut_off:
+            fault.enter_context(m.inject("cut_off", broker=2))
+        else:
+            m.zookeeper.stop()
+            fault.callback(m.zookeeper.start)
+        response = pool.submit(ask, m.broker(2).address, InitProducerIdRequestData(None, 60_000), 4)
+        with pytest.raises(TimeoutError):
+            response.result(0.2)
+        fault.close()
+        assert (response.result().error_code, response.result().producer_id) == (0, 0)
 
 
 def test_a_replica_obeys_a_topic_config_in_zookeeper_after_its_notification_unless_a_value_is_invalid(m):

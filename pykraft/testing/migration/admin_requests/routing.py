@@ -10,7 +10,6 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.broker.controller_client.channel import BACKOFF_S_MAX
 from pykraft.broker.controller_client.forwarder import Forwarder
 from pykraft.broker.server import BrokerServer
 from pykraft.core.controller.errors import ApiError
@@ -44,7 +43,10 @@ log = logging.getLogger(__name__)
 
 
 class Router(Forwarder):
-    """The `Forwarder` of a broker outside KRaft mode. `peers` has the routers of the running brokers by id."""
+    """The `Forwarder` of a broker outside KRaft mode. `peers` has the routers of the running brokers by id.
+
+    A request without a controller waits for the broker's `link_changed`, since each new controller tells the broker.
+    """
 
     def __init__(
         self,
@@ -124,10 +126,11 @@ class Router(Forwarder):
                         return await super().send(request)
                     if (response := await self._in_zookeeper(request)) is not None:
                         return response
-                    await trio.sleep(BACKOFF_S_MAX)
+                    await self._broker.link_changed.wait()
 
     async def _in_zookeeper(self, request: Message) -> Message | None:
         """Carry out a broker's own request under ZooKeeper's controller. Return None if that cannot be reached."""
+        await self._sessions.wait_connected()
         broker, controller_id = self._broker, self._broker.zk_replicas.metadata.controller_id
         if broker.is_cut_off:
             return None
@@ -160,7 +163,7 @@ class Router(Forwarder):
                             *(self._broker.broker_id, api_name(key), controller_id),
                         )
                 with self.until_controller_moves():
-                    await trio.sleep(BACKOFF_S_MAX)
+                    await self._broker.link_changed.wait()
             return None
         raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"No controller has taken the request in {self.timeout_s:g} s.")
 
