@@ -202,10 +202,11 @@ class ReplicaManager:
 
         As in Kafka, only a replica that is new or has been stopped reads the topic's configs.
         """
-        self.topic_ids[topic], settings = topic_id, self._settings_of(self._broker.image, topic)
+        self.topic_ids[topic], settings = topic_id, None
         for index, state in states.items():
             known = self.partitions.get(key := TopicPartition(topic_id, index))
             if known is None or known.state.leader_epoch < 0:
+                settings = settings or self._settings_of(self._broker.image, topic)
                 self._update_with(settings, key, topic, state)
             else:
                 self.update(key, topic, state)
