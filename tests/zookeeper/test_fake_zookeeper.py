@@ -226,3 +226,13 @@ def test_sessions_can_end_while_another_thread_creates_znodes() -> None:
             server.connect().close()
     creation.result()
     assert len(server.get_children("/new")) == 20_000
+
+
+async def test_the_end_of_a_session_deletes_exactly_the_ephemeral_znodes_that_it_still_has() -> None:
+    server = FakeZooKeeper()
+    port, other = server.connect(), server.connect()
+    await port.multi([Create("/kept", ephemeral=True), Create("/replaced", ephemeral=True)])
+    await other.multi([Delete("/replaced", ANY_VERSION), Create("/replaced"), Create("/other", ephemeral=True)])
+    await port.multi([Delete("/kept", ANY_VERSION), Create("/undone", ephemeral=True), Create("/no/parent")])
+    port.close()
+    assert server.get_children("/") == ["other", "replaced", "zookeeper"]

@@ -156,7 +156,7 @@ class Listener:
         finally:
             self._connections -= 1
             with self._lock:
-                connection.is_closed = True
+                self._sessions.close(connection)
 
     async def _send(
         self,

@@ -53,6 +53,10 @@ class Requests:
         self._identities = {("ip", host): None}
         self._watches = Watches()
 
+    @property
+    def has_watches(self) -> bool:
+        return bool(self._watches)
+
     def answer(self, xid: int, code: OpCode, request: Request) -> ZkCode:
         """Respond to a request, and return its result. Raises ValueError for a malformed request."""
         try:

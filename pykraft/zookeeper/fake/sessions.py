@@ -54,6 +54,8 @@ class Sessions:
     def __init__(self, tree: Tree, new_id: Callable[[], int]) -> None:
         self._tree, self._new_id = tree, new_id
         self._sessions: dict[int, _Session] = {}
+        self._watching: dict[Connection, Requests] = {}
+        """The open connections that have set a watch."""
 
     def receive(self, connection: Connection, frame: bytes, now_s: float) -> None:
         """Handle a frame. Raises ValueError if it is malformed or exceeds a limit."""
@@ -68,18 +70,20 @@ class Sessions:
         result = connection.requests.answer(xid, code, request)
         if code is OpCode.CLOSE_SESSION or result is ZkCode.AUTH_FAILED:
             self.close(connection)
+        elif connection.requests.has_watches and not connection.is_closed:
+            self._watching[connection] = connection.requests
 
     def close(self, connection: Connection | None) -> None:
         """End a connection after the output that it already has. Its session stays."""
         if connection is not None and not connection.is_closed:
+            self._watching.pop(connection, None)
             connection.is_closed = True
             connection.wake()
 
     def notify(self, events: Sequence[Event]) -> None:
         """Fire the watches that wait for the events of a transaction."""
-        for session in self._sessions.values():
-            if (connection := session.connection) and connection.requests and not connection.is_closed:
-                connection.requests.notify(events)
+        for requests in self._watching.values():
+            requests.notify(events)
 
     def suspend(self, now_s: float) -> None:
         """Close all connections, and begin each session's timeout anew, as a server does that is down."""

@@ -97,6 +97,8 @@ class Tree:
         self._now_ms = now_ms
         self.zxid = 0
         self.nodes: dict[str, Znode] = {}
+        self._ephemerals: dict[str, int] = {}
+        """The session of each ephemeral znode."""
         self.on_commit: list[Callable[[Sequence[Event]], None]] = []
         self._events: list[Event] = []
         for path in _SYSTEM_PATHS:
@@ -173,7 +175,7 @@ class Tree:
         if not session_id:
             return
         self.zxid += 1
-        for path in [path for path, node in self.nodes.items() if node.ephemeral_owner == session_id]:
+        for path in [path for path, owner in self._ephemerals.items() if owner == session_id]:
             self._remove(path)
         self._commit()
 
@@ -219,13 +221,14 @@ class Tree:
         owner = session_id if op.ephemeral else 0
         now_ms, name, pzxid = self._now_ms(), path.rpartition("/")[2], above.pzxid
         node = Znode(op.data, acls, self.zxid, now_ms, ephemeral_owner=owner, ctime_ms=now_ms)
-        self.nodes[path] = node
+        self._put(path, node)
         above.children[name] = None
         above.creates, above.pzxid = above.creates + 1, self.zxid
         self._events += Event(EventType.CREATED, path, acls), Event(EventType.CHILDREN_CHANGED, parent_path, above.acls)
 
         def back() -> None:
-            del self.nodes[path], above.children[name]
+            self._pop(path)
+            del above.children[name]
             above.creates, above.pzxid = above.creates - 1, pzxid
 
         undo.append(back)
@@ -244,7 +247,8 @@ class Tree:
         self._remove(op.path)
 
         def back() -> None:
-            self.nodes[op.path], above.pzxid = node, pzxid
+            self._put(op.path, node)
+            above.pzxid = pzxid
             above.children[op.path.rpartition("/")[2]] = None
 
         undo.append(back)
@@ -267,8 +271,17 @@ class Tree:
         self._events.append(Event(EventType.DATA_CHANGED, op.path, node.acls))
         return OpResult(ZkCode.OK, stat=node.stat())
 
+    def _put(self, path: str, node: Znode) -> None:
+        self.nodes[path] = node
+        if node.ephemeral_owner:
+            self._ephemerals[path] = node.ephemeral_owner
+
+    def _pop(self, path: str) -> Znode:
+        self._ephemerals.pop(path, None)
+        return self.nodes.pop(path)
+
     def _remove(self, path: str) -> None:
-        node, above = self.nodes.pop(path), self.nodes[parent_path := parent(path)]
+        node, above = self._pop(path), self.nodes[parent_path := parent(path)]
         del above.children[path.rpartition("/")[2]]
         above.pzxid = self.zxid
         self._events.append(Event(EventType.DELETED, path, node.acls))

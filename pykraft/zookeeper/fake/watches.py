@@ -44,6 +44,9 @@ class Watches:
         self._modes: dict[str, dict[Kind, Mode]] = {}
         self._may_have_recursive = False
 
+    def __bool__(self) -> bool:
+        return bool(self._modes)
+
     def add(self, path: str, kinds: Kind, mode: Mode = Mode.ONCE) -> None:
         if len(self._modes) >= WATCHES_MAX and path not in self._modes:
             raise ValueError(f"a connection may watch at most {WATCHES_MAX:,} paths")
