@@ -51,6 +51,8 @@ class BrokerServices:
         self.log_dirs, self.nursery = log_dirs, nursery
         self.authorizer = Authorizer(config)
         self.metadata_changed = Wakeup()
+        self.startup: trio.Event | None = None
+        """The event that Metadata requests wait for, while a broker outside KRaft mode is still starting."""
         self._subscribers: list[Subscriber] = []
         self._parts: dict[type, object] = {}
         self._has_caught_up = False

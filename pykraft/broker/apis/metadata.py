@@ -37,6 +37,8 @@ def _place_error(context: object, request: MetadataRequestData, error: RequestEr
 
 @handles(ApiKey.METADATA, place_error=_place_error, settings=(AUTO_CREATE,), injects=True)
 async def handle(context: ClientContext, request: MetadataRequestData) -> m.MetadataResponseData:
+    if (startup := context.services.startup) is not None:
+        await startup.wait()
     image, broker, version = context.image, context.services.broker, context.api_version
     alive = nodes(image, context.requester.listener)
     response = m.MetadataResponseData(

@@ -53,6 +53,8 @@ from pykraft.transport import Connection
 from pykraft.zookeeper import paths
 
 FULL_REQUESTS_SINCE: Final = "3.6.1"
+STARTUP_S: Final = 1.0
+"""About how long Kafka's broker takes from its registration until it processes requests."""
 
 
 class ZooKeeperModes:
@@ -126,6 +128,19 @@ class Incarnation:
         self._register()
         services.nursery.start_soon(self._keep_session)
         services.nursery.start_soon(self._keep_isrs)
+        services.startup = trio.Event()
+        services.nursery.start_soon(self._finish_startup, services.startup)
+
+    async def _finish_startup(self, startup: trio.Event) -> None:
+        """Keep Metadata requests waiting for the first UpdateMetadata, but no longer than Kafka's start does.
+
+        Without this, clients would be told far more often than by Kafka that the cluster has no brokers.
+        """
+        with trio.move_on_after(STARTUP_S):
+            while not self._broker.zk_replicas.metadata.brokers:
+                await self._metadata_changed.wait()
+        self._services.startup = None
+        startup.set()
 
     # -- what the broker is told -------------------------------------------------------------------------------------
 
