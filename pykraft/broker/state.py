@@ -112,7 +112,10 @@ class BrokerState(BrokerFields):
     knows_quorum: bool = field(init=False, default=True)
     """False for a broker in ZooKeeper mode without the migration's settings, which contacts no KRaft controller."""
     link_changed: Wakeup = field(init=False, default_factory=Wakeup, repr=False)
-    """Notified in the broker's thread when `is_cut_off` or `is_metadata_stale` changes."""
+    """Notified in the broker's thread when `is_cut_off` or `is_metadata_stale` changes.
+
+    Outside KRaft mode, it is also notified of each request from ZooKeeper's controller, and of a new controller.
+    """
     listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
     before_markers: list[Callable[[str], Awaitable[None]]] = field(init=False, default_factory=list, repr=False)
     """Hooks that are awaited with the transactional id after PrepareCommit, before the markers are sent."""
