@@ -91,3 +91,23 @@ def test_a_failed_tests_report_shows_the_client_error_in_its_first_five_lines(tm
         assert ("at its end" in first) == ("'late'" in cause)
         assert ("MESSAGE_TOO_LARGE" in first) == (cause is causes[0]), "an earlier test's errors stay out"
         assert not re.search(r"Heartbeat v\d+[^:]*: ok|broker \d +→ Fetch v\d+[^:]*: ok|\x1b", report), report
+
+
+MIGRATION_SUITE = """
+from pykraft.testing import kafka_migration
+
+def test_fails_inside_the_block():
+    with kafka_migration(simulated=True):
+        assert False
+
+def test_still_runs():
+    pass
+"""
+
+
+def test_a_failed_tests_report_covers_a_simulated_migration_whose_files_are_gone(tmp_path):
+    (tmp_path / "test_user.py").write_text(MIGRATION_SUITE)
+    result = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
+    assert result.returncode == pytest.ExitCode.TESTS_FAILED, result.stdout
+    assert "clients of the cluster at 127.0.0.1:" in result.stdout
+    assert "1 failed, 1 passed" in result.stdout

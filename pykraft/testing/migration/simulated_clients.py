@@ -45,11 +45,23 @@ class SimulatedClients:
         self.rules, self.journal = group.requests.rules, group.requests.journal
         self.cluster_id = group.all.newest().cluster_id
         self.is_running = True
+        self._last_addresses = ""
 
     @property
     def bootstrap_servers(self) -> str:
         """The brokers' addresses, or the one address in front of them."""
+        return self._addresses() if self.is_running else self._last_addresses
+
+    def _addresses(self) -> str:
         return str(self._bootstrap or ",".join(map(self._group.address, sorted(self._group))))
+
+    def close(self) -> None:
+        """End the rules and faults. The addresses are kept for a failed test's report, which outlasts the files."""
+        with suppress(OSError):  # The test may have deleted a broker's file.
+            self._last_addresses = self._addresses()
+        self.is_running = False
+        self.requests.drop_rules()
+        self.parts.faults.close()
 
     def groups(self) -> list[str]:
         """Describe each consumer group for a failed test's report, as long as the brokers run."""
@@ -109,6 +121,4 @@ def simulated_clients(nodes: SimulatedNodes, serving: Serving | None) -> Iterato
         yield clients
         clients.rules.check()
     finally:
-        clients.is_running = False
-        clients.requests.drop_rules()
-        clients.parts.faults.close()
+        clients.close()
