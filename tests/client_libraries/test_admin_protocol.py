@@ -167,6 +167,8 @@ def test_a_broker_checks_configs_before_it_forwards_them(target, changed, messag
         ("log.cleanup.policy", APPEND, "compact", E.NONE),
         ("log.cleanup.policy", APPEND, "shred", E.INVALID_REQUEST),
         ("message.max.bytes", APPEND, "1", E.INVALID_CONFIG),
+        ("unknown", APPEND, "1", E.UNKNOWN_SERVER_ERROR),
+        ("listener.name.plaintext.ssl.cipher.suites", APPEND, "a", E.UNKNOWN_SERVER_ERROR),
     ],
 )
 def test_a_broker_validates_the_resulting_value_of_an_incremental_config_change(target, name, operation, value, error):

@@ -4,6 +4,7 @@ The controller relies on the broker to validate the values of broker configs. So
 """
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -14,10 +15,13 @@ from pykraft.broker.dynamic_configs import change_problem
 from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
 from pykraft.common.java.numbers import parse_integer
+from pykraft.config.values import ConfigType
 from pykraft.core.controller.alter_configs import OpType, altered_loggers, incremental_changes
 from pykraft.core.controller.authorizer import AclOperation
 from pykraft.core.controller.configs.effective import broker_configs
+from pykraft.core.controller.configs.release_definitions import broker_definitions
 from pykraft.core.controller.errors import ApiError
+from pykraft.core.controller.releases import Release
 from pykraft.core.image.model import ConfigResource, ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -25,7 +29,10 @@ from pykraft.protocol.messages import alter_configs_response as legacy
 from pykraft.protocol.messages import incremental_alter_configs_response as incremental
 from pykraft.protocol.messages.alter_configs_request import AlterConfigsRequestData
 from pykraft.protocol.messages.alter_configs_request import AlterConfigsResource as LegacyResource
-from pykraft.protocol.messages.incremental_alter_configs_request import IncrementalAlterConfigsRequestData
+from pykraft.protocol.messages.incremental_alter_configs_request import (
+    AlterableConfig,
+    IncrementalAlterConfigsRequestData,
+)
 
 _RESPONSES: Final[dict[ApiKey, tuple[Any, Any]]] = {
     ApiKey.ALTER_CONFIGS: (legacy.AlterConfigsResponseData, legacy.AlterConfigsResourceResponse),
@@ -101,6 +108,7 @@ def _check_values(context: ClientContext, resource: Any) -> None:
     if isinstance(resource, LegacyResource):  # It replaces all configs.
         changes = dict.fromkeys(current) | {entry.name: entry.value for entry in resource.configs}
     else:
+        _check_lists_known(config.release, resource.configs)
         changed = ConfigResource(ResourceType.BROKER, name)
         changes = incremental_changes(context.image.configs.get(changed, {}), config.release, changed, resource.configs)
     values = {key: value for key, value in changes.items() if value is not None}
@@ -110,6 +118,18 @@ def _check_values(context: ClientContext, resource: Any) -> None:
         values, layers.merged(), after.merged(), config.release, directory_paths(context), per_broker=bool(name)
     ):
         raise ApiError(ErrorCode.INVALID_REQUEST, problem)
+
+
+def _check_lists_known(release: Release, entries: Iterable[AlterableConfig]) -> None:
+    """Raise Kafka's error if the first APPEND or SUBTRACT that cannot be applied names an unknown broker config."""
+    known = broker_definitions(release)
+    for name in (each.name for each in entries if each.config_operation >= OpType.APPEND):
+        if name not in known:
+            is_invalid = release.refuses_unknown_lists_as_invalid
+            code = ErrorCode.INVALID_CONFIG if is_invalid else ErrorCode.UNKNOWN_SERVER_ERROR
+            raise ApiError(code, f"Unknown config name: {name}")
+        if known[name].type is not ConfigType.LIST:
+            return
 
 
 def _check_own_id(own_id: int, name: str) -> None:

@@ -431,6 +431,14 @@ class Release(NamedTuple):
         return self >= (4, 4)
 
     @property
+    def refuses_unknown_lists_as_invalid(self) -> bool:
+        """Whether a broker returns INVALID_CONFIG for an APPEND to, or a SUBTRACT from, a config that it does not know.
+
+        Earlier releases return UNKNOWN_SERVER_ERROR. Source: ConfigAdminManager.prepareIncrementalConfigs.
+        """
+        return self >= (4, 3)
+
+    @property
     def drops_unsupported_configs(self) -> bool:
         """Whether replaying the log leaves out configs of topics, groups and client metrics that this release lacks.
 

@@ -88,6 +88,7 @@ refuses_empty_entries                      -    -    -    -    -    -    -    - 
 has_group_configs                          -    -    -    -    -    -  yes  yes  yes  yes  yes
 shows_synonyms_of_group_configs            -    -    -    -    -    -    -    -    -  yes  yes
 checks_only_given_group_configs            -    -    -    -    -    -    -    -    -    -  yes
+refuses_unknown_lists_as_invalid           -    -    -    -    -    -    -    -    -  yes  yes
 drops_unsupported_configs                  -    -    -    -    -    -    -    -  yes  yes  yes
 limits_config_values                       -    -    -    -    -    -    -  yes  yes  yes  yes
 has_cordoned_log_dirs                      -    -    -    -    -    -    -    -    -  yes  yes
