@@ -66,6 +66,7 @@ class _ReadOnlyServices(NamedTuple):
     config: ControllerConfig
     authorizer: Authorizer
     broker: _Identity
+    startup: None = None
 
     def controller_id(self, alive: Collection[int], *, may_draw: bool) -> int:
         """Return the id of the broker to which clients are to send their admin requests."""
