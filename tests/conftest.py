@@ -33,7 +33,10 @@ NEED_ALL_PACKAGES = [Path(__file__).parent / each for each in ("toolkit/ui", "do
 YOUNG_OBJECTS_MAX = 20_000
 """The number of new objects after which the garbage collector runs. Python's default makes it run far more often."""
 LONG_TIMEOUT_S = 900
-"""The timeout of tests with real Kafka, and of all tests in the nightly run, where they try more examples."""
+"""The timeout of all tests but the quick ones, and of those too in the nightly run, where they try more examples.
+
+It only ends a test that hangs, so it leaves room for a machine on which a test gets a tenth of a core.
+"""
 
 # A slow machine fails no property test, and only the nightly run draws other examples each time.
 settings.register_profile(
@@ -121,7 +124,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if tier := tier_of_file(item.path):
             item.add_marker(tier)
         tier = tier_by_item[item] = tier_of(item)
-        if (NIGHTLY or tier == "kafka") and item.get_closest_marker("timeout") is None:
+        if (NIGHTLY or tier != "fast") and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         if item.get_closest_marker("nightly") and not NIGHTLY:
             item.add_marker(pytest.mark.skip(reason=NIGHTLY_REASON))

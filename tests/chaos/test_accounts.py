@@ -144,7 +144,6 @@ CERTAIN_HARMS = {
 
 
 @pytest.mark.sample("duplicated", "abandoned")
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", CERTAIN_HARMS)
 def test_each_kind_of_harm_is_found_with_its_remedy_in_a_fixed_application(tmp_path, kind):
     shape, flaw, steps = CERTAIN_HARMS[kind]
@@ -160,7 +159,6 @@ def test_each_kind_of_harm_is_found_with_its_remedy_in_a_fixed_application(tmp_p
 
 
 @pytest.mark.nightly
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize(("shape", "flaw", "restarts"), PROVOCATIONS)
 def test_each_application_flaw_is_detected_by_at_least_one_of_three_seeds(tmp_path, shape, flaw, restarts):
     def is_found(seed):

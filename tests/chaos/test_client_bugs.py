@@ -14,7 +14,7 @@ from pykraft.lab import jars
 from tests.chaos.runs import HERE, java_application, kinds, python_application, verdict_of
 from tests.lab.helpers import ensure_more
 
-pytestmark = [pytest.mark.nightly, pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.nightly, pytest.mark.integration]
 PATIENCE = ("--catch-up", 20)
 
 

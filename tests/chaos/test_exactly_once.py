@@ -16,7 +16,7 @@ from tests.chaos.runs import HERE, verdict_of
 from tests.lab.helpers import ensure_more
 from tests.support.proxies import open_directly
 
-pytestmark = [pytest.mark.nightly, pytest.mark.oracle, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.nightly, pytest.mark.oracle]
 
 
 def test_kafka_streams_counts_each_record_once_while_brokers_and_coordinators_are_killed(tmp_path):

@@ -94,7 +94,6 @@ def test_the_steps_of_a_generated_incident_are_at_least_as_far_apart_as_its_outa
 
 @pytest.mark.integration
 @pytest.mark.expiry
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", seeds(1, nightly=8))
 def test_each_outage_of_a_generated_incident_lasts_at_least_as_long_in_the_run(seed, tmp_path, monkeypatch):
     monkeypatch.setattr(recorded, "GAP_S", 0.5)

@@ -101,7 +101,6 @@ def test_a_logged_isr_shrink_and_expansion_become_hold_replicas_and_release_repl
 
 @pytest.mark.integration
 @pytest.mark.nightly
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(("first", "last"), [(33, None), (70, 210), (190, 237)])
 def test_replaying_the_incident_in_real_time_reproduces_the_recorded_state(first, last):
     log = open_log(INCIDENT)

@@ -210,7 +210,6 @@ def problem(run, code, stdout, stderr):
 
 
 @pytest.mark.integration
-@pytest.mark.timeout(900)
 def test_no_command_crashes_or_hangs_on_a_malformed_or_huge_input_file(tmp_path):
     first = {reader.kind: reader for reader in reversed(READERS)}
     runs = [

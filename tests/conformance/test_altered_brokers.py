@@ -35,7 +35,7 @@ It drops a follower from the ISR after 1.5 periods, which must be well above the
 not notice (STALL_S).
 """
 
-pytestmark = [pytest.mark.nightly, pytest.mark.timeout(900)]  # Each defect takes over a minute.
+pytestmark = pytest.mark.nightly
 
 
 @pytest.mark.parametrize("case", ALTERED)

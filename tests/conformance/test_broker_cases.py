@@ -25,7 +25,7 @@ from tests.conformance.broker_mutants import assert_mutants_are_found, at_once, 
 from tests.conformance.broker_runs import CASES, GROUPS, RELEASE, TIMINGS, run_cases
 from tests.conformance.simulated import SimulatedProcess
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.integration
 
 
 def test_a_simulated_broker_passes_every_case_and_each_case_uses_exactly_its_declared_apis(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from tests.conformance.broker_runs import CASES, RELEASE
 from tests.conformance.simulated import SimulatedProcess
 from tests.support.in_process import run as run_command
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.integration
 
 PROGRAM = sys.executable, str(Path(__file__).with_name("small_broker.py")), "{properties}"
 NEVER_S = 10_000

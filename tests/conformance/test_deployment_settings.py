@@ -42,7 +42,6 @@ def passed_cases(directory, suite, *arguments):
     return {case["id"] for case in cases if case["verdict"] == "pass" and not case.get("reason")}
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("release", "groups"),
     [
@@ -59,7 +58,6 @@ def test_a_controller_with_an_authorizer_and_other_topic_defaults_passes(tmp_pat
     assert passed >= {"C-HB-10", "C-HB-11", "C-HB-15", "C-ELE-08", "C-ELE-14", "C-ENV-01", "C-ENV-06", "C-CFG-01"}
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     "groups", [("B-APP", "B-ISR", "B-LDR"), pytest.param((), marks=pytest.mark.nightly)], ids=["with topics", "all"]
 )

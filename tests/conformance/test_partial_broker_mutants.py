@@ -13,7 +13,7 @@ from pykraft.protocol.messages.default_principal_data import DefaultPrincipalDat
 from tests.conformance.broker_mutants import assert_mutants_are_found
 from tests.conformance.broker_runs import CASES, run_cases
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.integration
 
 
 def first_partitions(request):

@@ -15,7 +15,7 @@ import pytest
 from pykraft.lab import programs
 from tools.installation.installed import install, run
 
-pytestmark = [pytest.mark.oracle, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.oracle
 
 ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "docs/examples"

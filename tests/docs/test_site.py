@@ -19,7 +19,7 @@ from tests.docs.checkout import ROOT
 from tools.generators.diagrams import MACHINES
 from tools.manual.screenshots import browser_path, launched
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.integration
 
 _LOADED = re.compile(
     r"""<(?:script|img|iframe|source)[^>]*\ssrc="([^"]+)|<link[^>]*rel="?(?:stylesheet|preconnect|icon)"?[^>]*>"""

@@ -22,7 +22,7 @@ from pykraft.lab.ports import free_port
 from pykraft.testing import EXAMPLE_LOG
 from tools.installation.installed import ROOT, install, run
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.integration
 
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 SECOND_TERMINAL = "# in a second terminal"

@@ -46,7 +46,6 @@ def test_a_breakpoint_in_the_brokers_thread_moves_no_leader():
 @pytest.mark.integration
 @pytest.mark.nightly
 @pytest.mark.expiry
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("pause", [hold_the_gil, stop_the_process])
 def test_pausing_the_process_ten_times_causes_no_leader_election(pause):
     with cluster(3) as single, cluster(3, controllers=3) as quorum:

@@ -12,7 +12,7 @@ from tests.chaos.wire import produce
 from tests.support.command import PYKRAFT
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.integration
 
 
 def schedule(directory, *faults):

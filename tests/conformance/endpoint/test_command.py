@@ -94,7 +94,6 @@ def test_a_controller_address_is_refused_with_advice_to_run_the_controller_suite
 
 
 @pytest.mark.nightly
-@pytest.mark.timeout(600)
 def test_a_difference_between_kafka_releases_does_not_fail_a_strict_run(tmp_path):
     with cluster(1, release="3.9") as target:
         code, report = run(tmp_path, target.bootstrap_servers, "--release", "4.4", "--strict")

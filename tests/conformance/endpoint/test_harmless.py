@@ -21,7 +21,7 @@ from tests.support.profile import NIGHTLY
 from tests.support.waiting import until
 from tests.wire.sides import DEADLINE_S, Side
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.integration
 ALL_ACLS = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}
 ALL_ACLS |= dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
 

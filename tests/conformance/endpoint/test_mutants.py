@@ -17,7 +17,6 @@ CAUSES_MAX = {
 
 @pytest.mark.integration
 @pytest.mark.nightly
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_suite_detects_each_injected_broker_defect_and_reports_only_a_few_causes(tmp_path, monkeypatch, name):
     group = APIS[MUTANTS[name].api].group  # The episodes of the other themes do not try the mutant's API.

@@ -102,7 +102,7 @@ def test_the_example_requests_for_fault_rules_and_set_up_succeed_when_sent_in_or
 
 
 @pytest.mark.integration
-@pytest.mark.timeout(3600 if NIGHTLY else 300)
+@pytest.mark.timeout(3600 if NIGHTLY else 900)
 def test_fuzzed_requests_cause_no_server_error_or_schema_violation(q, same_examples):
     import schemathesis
     from schemathesis.specs.openapi.checks import (

@@ -23,7 +23,7 @@ from tests.toolkit.log.samples import (
 )
 from tests.with_kafka.kafka.own_process import NIGHTLY_ONLY
 
-pytestmark = [pytest.mark.oracle, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.oracle
 
 
 @pytest.mark.parametrize("release", [*RELEASES, *sorted(NIGHTLY_ONLY)] if NIGHTLY else [RELEASES[0], RELEASES[-1]])

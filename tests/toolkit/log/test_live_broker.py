@@ -18,7 +18,7 @@ from tests.toolkit.log.following import follow
 from tests.toolkit.log.samples import CONTROLLER_DATA, DATA
 from tests.with_kafka.kafka.admin_sides import Connection
 
-pytestmark = [pytest.mark.kafka, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.kafka
 
 TIMEOUT_S = 90.0
 TOPICS = {"during-dual-write": 3, "orders": 8, "payments.v1": 3, "under_score": 3}

@@ -18,7 +18,7 @@ from tests.toolkit.log.following import WAIT_S, follow, metadata_at, metadata_of
 from tests.toolkit.log.samples import DATA
 from tests.toolkit.log.shape_recorder import SHAPES
 
-pytestmark = [pytest.mark.kafka, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.kafka
 
 QUICK = {"broker_heartbeat_interval_ms": 100}
 RECORDED_ID = 1

@@ -60,7 +60,6 @@ def failed_requests(c, leader, add_rule):
 
 
 @pytest.mark.integration
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("clusters", [2, pytest.param(CLUSTERS, marks=pytest.mark.nightly)])
 def test_the_rule_for_each_kind_of_failed_request_fires_in_every_new_cluster(clusters):
     with cluster(brokers=3, **PATIENT) as c:

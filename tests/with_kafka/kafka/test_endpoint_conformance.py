@@ -12,7 +12,7 @@ from tests.support.profile import NIGHTLY, seeds
 OTHERS = [pytest.param(*each, marks=pytest.mark.nightly) for each in [("4.4.0", 3), ("3.9.1", 1), ("3.9.1", 3)]]
 
 
-@pytest.mark.timeout(1800 if NIGHTLY else 600)
+@pytest.mark.timeout(1800 if NIGHTLY else 900)
 @pytest.mark.parametrize(("release", "brokers"), [("4.4.0", 1), *OTHERS])
 def test_real_kafka_passes_the_endpoint_suite_in_strict_mode(tmp_path, monkeypatch, release, brokers):
     if not NIGHTLY:

@@ -20,7 +20,7 @@ RUNS = [
 ]
 
 
-@pytest.mark.timeout(3600 if NIGHTLY else 600)
+@pytest.mark.timeout(3600 if NIGHTLY else 900)
 @pytest.mark.parametrize(("theme", "release"), RUNS)
 def test_responses_differ_from_kafkas_only_in_the_documented_ways(tmp_path, theme, release):
     prepare(release)

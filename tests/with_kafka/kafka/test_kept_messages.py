@@ -5,8 +5,6 @@ import shlex
 import shutil
 from pathlib import Path
 
-import pytest
-
 from pykraft import open_log
 from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.cli.main import main
@@ -18,7 +16,6 @@ from tests.support.command import started
 from tests.toolkit.log.advised_operator import follow_advice, partition
 from tests.toolkit.log.plain_client import DEADLINE_S, PlainClient, until
 
-pytestmark = pytest.mark.timeout(400)
 GUIDE = Path(__file__).parents[3] / "docs/replay.md"
 MESSAGES = {b"%d" % number for number in range(100)}
 QUICK = {"broker_heartbeat_interval_ms": 200}

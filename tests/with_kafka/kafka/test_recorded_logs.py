@@ -26,7 +26,6 @@ from pykraft.transport import BlockingConnection
 from tests.client.live_readers import DEADLINE_S, until
 from tests.toolkit.log.logs import Log, config, topic
 
-pytestmark = pytest.mark.timeout(300)
 GUIDE = Path(__file__).parents[3] / "docs/replay.md"
 NEWEST = Release(4, 4)
 

@@ -125,7 +125,6 @@ def return_to_three_voters(nodes, printed):
 
 
 @pytest.mark.nightly
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize(("version", "quorum"), [("3.9.1", "static"), ("4.4.0", "dynamic")])
 def test_combined_nodes_with_damaged_disks_are_recovered_from_survey_files(version, quorum, tmp_path, kafka_class_path):
     with recovery_nodes(tmp_path, version, is_dynamic=quorum == "dynamic") as nodes:

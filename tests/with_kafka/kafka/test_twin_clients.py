@@ -11,7 +11,7 @@ from tests.support.profile import seeds
 from tests.testing.migration import broker_faults, twins
 from tests.testing.migration.messages import PAYERS, QUICK, READERS, TIMEOUT_S, TOPICS, Messages
 
-pytestmark = [pytest.mark.nightly, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.nightly
 log = logging.getLogger(__name__)
 
 WAYS = (

@@ -233,7 +233,7 @@ def differences(every: list[Case], answers: list[list[str]], other_names: dict[s
                 yield f"{case.name}: Kafka makes {written} of {json.dumps(case.sent)}, we {case.raw.hex()}"
 
 
-@pytest.mark.timeout(3600 if NIGHTLY else 300)
+@pytest.mark.timeout(3600 if NIGHTLY else 900)
 @pytest.mark.parametrize("release", EVERY_RELEASE)
 def test_every_message_version_is_encoded_and_decoded_as_by_kafka(
     release: str, capsys: pytest.CaptureFixture[str]
