@@ -26,7 +26,7 @@ from pykraft.toolkit.log.timeline.points import Window
 from pykraft.toolkit.ui.cluster_page import ClusterPage
 from pykraft.toolkit.ui.elements import to_html
 from pykraft.toolkit.ui.page import Reading
-from tests.toolkit.log.logs import NOON_MS, Log, broker, change, config, objects, topic, topic_id
+from tests.toolkit.log.logs import NOON_MS, Log, broker, change, config, objects, register, topic, topic_id
 
 
 @pytest.fixture
@@ -234,6 +234,18 @@ def test_a_result_that_starts_after_the_snapshot_has_no_note(incident, log, comm
     assert not caplog.text
     assert main(["log", command, str(incident.path), "--from", str(incident.snapshot)]) == 0
     assert incident.point in caplog.text
+
+
+def test_a_repeated_fencing_is_no_lost_session_although_another_broker_loses_its_own_at_that_time(log, tmp_path):
+    log.add(broker(3, in_controlled_shutdown=1), broker(3, fenced=1))
+    log.roll()
+    # Kafka 4.0 fences a stopped broker again when its session expires.
+    log.add(change("orders", 0, leader=2, isr=[2]), broker(1, fenced=1), broker(3, fenced=1))
+    log.add(broker(1, fenced=-1))
+    log.add(register(3, fenced=True, epoch=9, incarnation_id=bytes(range(16))), broker(3, epoch=9, fenced=-1))
+    log.snapshot()
+    for path in log.path, log.trimmed(tmp_path / "trimmed"):
+        assert [each.broker for each in open_log(path).diagnose(risks=True) if each.kind == "past-fencing"] == [1]
 
 
 def test_the_history_does_not_claim_that_a_brokers_first_fencing_has_changed_its_state(log, tmp_path):
