@@ -11,11 +11,13 @@ import sys
 import pytest
 
 from pykraft.lab import jars
-from tests.chaos.runs import HERE, java_application, kinds, python_application, verdict_of
+from tests.chaos.runs import HERE, java_application, kinds, verdict_of
 from tests.lab.helpers import ensure_more
 
 pytestmark = [pytest.mark.nightly, pytest.mark.integration]
 PATIENCE = ("--catch-up", 20)
+OLD_PYTHON = "python3.11"
+"""The newest Python for which all of the affected releases have wheels."""
 
 
 def releases(affected, fixed, *found):
@@ -30,11 +32,16 @@ def findings(directory, application, *options, **environment):
     return verdict_of(directory, application, "--allow", "abandoned", *options, **environment)["findings"]
 
 
-def installed(directory, *requirements):
-    """Install `requirements` with pip into a subdirectory of `directory`, and return it for use as PYTHONPATH."""
-    command = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--only-binary", ":all:"]
-    subprocess.run([*command, "--target", directory / "client", *requirements], check=True)
-    return str(directory / "client")
+def application_with(directory, requirements, *words):
+    """Return the command that runs the Python application in a new environment with these `requirements`."""
+    # pyenv has a shim for each release, which fails if that release is not active.
+    if subprocess.call([program(OLD_PYTHON), "-V"]):
+        pytest.skip(f"needs {OLD_PYTHON}")
+    subprocess.run([OLD_PYTHON, "-m", "venv", "--without-pip", directory / "client"], check=True)
+    python = directory / "client/bin/python"
+    install = [sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--only-binary", ":all:"]
+    subprocess.run([*install, *requirements], check=True)
+    return [python, HERE / "application.py", *words]
 
 
 def program(name):
@@ -45,11 +52,10 @@ def program(name):
 def test_kafka_python_3106_an_idle_consumer_stops_after_a_change_of_the_leader(tmp_path, release, expected):
     found = findings(
         tmp_path,
-        python_application("confluent+kafka-python"),
+        application_with(tmp_path, [f"kafka-python=={release}", "confluent-kafka"], "confluent+kafka-python"),
         "--schedule",
         "leader-changes",
         *PATIENCE,
-        PYTHONPATH=installed(tmp_path, f"kafka-python=={release}"),
         INTERVAL_S=1,
     )
     assert kinds(found) == expected
@@ -69,13 +75,12 @@ def test_kafka_13488_a_producer_stops_when_a_topic_returns_with_a_lower_epoch(tm
 def test_librdkafka_3584_a_producer_crashes_if_the_broker_rejects_a_retry(tmp_path, release, expected):
     found = findings(
         tmp_path,
-        python_application("confluent"),
+        application_with(tmp_path, [f"confluent-kafka=={release}"], "confluent"),
         "--schedule",
         "lost-responses",
         "--duration",
         4,
         topic="orders:1",
-        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"),
         PRODUCER={"batch.num.messages": 1},
     )
     assert kinds(found) == expected
@@ -85,11 +90,10 @@ def test_librdkafka_3584_a_producer_crashes_if_the_broker_rejects_a_retry(tmp_pa
 def test_aiokafka_456_a_client_never_returns_to_the_bootstrap_address(tmp_path, consumer, expected):
     found = findings(
         tmp_path,
-        python_application(f"confluent+{consumer}"),
+        application_with(tmp_path, ["aiokafka==0.15.0", "confluent-kafka"], f"confluent+{consumer}"),
         "--schedule",
         "new-addresses",
         *PATIENCE,
-        PYTHONPATH=installed(tmp_path, "aiokafka==0.15.0"),
     )
     assert kinds(found) == expected
 
@@ -98,13 +102,12 @@ def test_aiokafka_456_a_client_never_returns_to_the_bootstrap_address(tmp_path, 
 def test_librdkafka_4796_a_producer_keeps_a_stale_leader_if_brokers_report_no_leader_epoch(tmp_path, release, expected):
     found = findings(
         tmp_path,
-        python_application("confluent"),
+        application_with(tmp_path, [f"confluent-kafka=={release}"], "confluent"),
         "--schedule",
         "rolling-upgrade",
         "--duration",
         12,
         *PATIENCE,
-        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"),
     )
     assert kinds(found) == expected
 
@@ -130,10 +133,9 @@ def test_librdkafka_4616_a_consumer_stalls_after_requesting_the_end_offset_from_
     options = ("--schedule", "backlog", "--racks", "a,b,c", "--override", selector, "--allow", "skipped")
     found = findings(
         tmp_path,
-        python_application("confluent", "jumps"),
+        application_with(tmp_path, [f"confluent-kafka=={release}"], "confluent", "jumps"),
         *options,
         *PATIENCE,
-        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"),
         CONSUMER={"client.rack": "b"},
     )
     assert kinds(found) == expected
@@ -143,11 +145,10 @@ def test_librdkafka_4616_a_consumer_stalls_after_requesting_the_end_offset_from_
 def test_aiokafka_1134_a_producer_keeps_retrying_a_dead_transaction_coordinator(tmp_path, release, expected):
     [run] = verdict_of(
         tmp_path,
-        python_application("aiokafka+confluent"),
+        application_with(tmp_path, [f"aiokafka=={release}", "confluent-kafka"], "aiokafka+confluent"),
         "--schedule",
         "transaction-failover",
         *PATIENCE,
-        PYTHONPATH=installed(tmp_path, f"aiokafka=={release}", "async-timeout"),
         PRODUCER={"transactional_id": "shop"},
     )["runs"]
     # The coordinator stays away for 15 s, and is replaced after 3 s. The affected release goes on once it is back.
@@ -157,8 +158,8 @@ def test_aiokafka_1134_a_producer_keeps_retrying_a_dead_transaction_coordinator(
 @pytest.mark.parametrize(("client", "expected"), [("aiokafka", True), ("confluent", False)])
 def test_aiokafka_1080_a_client_lets_its_sasl_sessions_expire(tmp_path, client, expected):
     options = ("--schedule", "expired-sessions", "--security", "sasl_plaintext", *PATIENCE)
-    path = installed(tmp_path, "aiokafka==0.15.0")
-    [run] = verdict_of(tmp_path, python_application(client), *options, PYTHONPATH=path)["runs"]
+    application = application_with(tmp_path, ["aiokafka==0.15.0", "confluent-kafka"], client)
+    [run] = verdict_of(tmp_path, application, *options)["runs"]
     assert any("'shop' did not authenticate again" in each for each in run["notes"]) == expected
 
 
