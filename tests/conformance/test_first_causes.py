@@ -103,5 +103,6 @@ def test_no_case_drops_the_response_to_a_request_that_prepares_it():
 
 
 @pytest.mark.nightly
+@pytest.mark.timeout(3600)
 def test_the_first_cause_names_nine_in_ten_random_changes():
     assert judge(draw(seed=1, count=70)[40:])
