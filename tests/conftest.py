@@ -33,7 +33,7 @@ NEED_ALL_PACKAGES = [Path(__file__).parent / each for each in ("toolkit/ui", "do
 YOUNG_OBJECTS_MAX = 20_000
 """The number of new objects after which the garbage collector runs. Python's default makes it run far more often."""
 LONG_TIMEOUT_S = 900
-"""The timeout of all tests but the quick ones, and of those too in the nightly run, where they try more examples.
+"""The timeout outside the tier `fast`, and of all tests in the nightly run, where they try more examples.
 
 It only ends a test that hangs, so it leaves room for a machine on which a test gets a tenth of a core.
 """

@@ -21,8 +21,9 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          # The last one is the default. The newest dependencies are tested with the other.
+          # The last one is the default. The newest dependencies are tested with 3.x, and old client releases with 3.11.
           python-version: |
+            3.11
             3.x
             3.15
       - uses: actions/setup-java@v4

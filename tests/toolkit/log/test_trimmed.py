@@ -16,6 +16,7 @@ from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
+from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.testing import replay
 from pykraft.toolkit.log.files.reader import time_text
@@ -236,16 +237,17 @@ def test_a_result_that_starts_after_the_snapshot_has_no_note(incident, log, comm
     assert incident.point in caplog.text
 
 
-def test_a_repeated_fencing_is_no_lost_session_although_another_broker_loses_its_own_at_that_time(log, tmp_path):
+@pytest.mark.parametrize(("other", "lost"), [(broker(1, fenced=1), [1]), (UnregisterBrokerRecord(1, 0), [])])
+def test_a_repeated_fencing_is_no_lost_session_although_another_broker_leaves_at_that_time(log, tmp_path, other, lost):
     log.add(broker(3, in_controlled_shutdown=1), broker(3, fenced=1))
     log.roll()
     # Kafka 4.0 fences a stopped broker again when its session expires.
-    log.add(change("orders", 0, leader=2, isr=[2]), broker(1, fenced=1), broker(3, fenced=1))
-    log.add(broker(1, fenced=-1))
-    log.add(register(3, fenced=True, epoch=9, incarnation_id=bytes(range(16))), broker(3, epoch=9, fenced=-1))
+    log.add(change("orders", 0, leader=2, isr=[2]), other, broker(3, fenced=1))
+    for key in 1, 3:
+        log.add(register(key, fenced=True, epoch=9, incarnation_id=bytes([key]) * 16), broker(key, epoch=9, fenced=-1))
     log.snapshot()
     for path in log.path, log.trimmed(tmp_path / "trimmed"):
-        assert [each.broker for each in open_log(path).diagnose(risks=True) if each.kind == "past-fencing"] == [1]
+        assert [each.broker for each in open_log(path).diagnose(risks=True) if each.kind == "past-fencing"] == lost
 
 
 def test_the_history_does_not_claim_that_a_brokers_first_fencing_has_changed_its_state(log, tmp_path):

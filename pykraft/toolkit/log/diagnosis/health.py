@@ -163,8 +163,8 @@ class HealthTracker:
             and not (before.fenced or before.in_controlled_shutdown)
         ):
             has_led = self._has_led(key, image, mark)
-        if after is not None and after.fenced:
-            # A broker's record follows the changes that it has caused, so they prove nothing about the next broker.
+        if after is None or after.fenced:
+            # This record follows the partition changes that it causes, so they prove nothing about the next broker.
             self.partitions.led_until_ms.pop(UNKNOWN, None)
         self._has_shared_address = any(shared_addresses(image))
         old = self.brokers.health.get(key)
