@@ -2,6 +2,7 @@
 
 import errno
 import math
+from functools import partial
 from unittest import mock
 
 import pytest
@@ -96,17 +97,20 @@ def test_an_agent_keeps_running_if_a_restart_fails_just_when_the_goal_is_set_aga
     with_agents(nodes, use)
 
 
+async def time_out_until_an_error_names(words, lines, set_goal):
+    """Repeat the command with ever longer timeouts, because the agents begin their step again at each command."""
+    timeout_s = 2
+    while not any("ERROR" in line and all(word in line for word in words) for line in lines):
+        assert (await set_goal(timeout_s=timeout_s, reporter=lines.append)).outcome == "timed-out"
+        timeout_s *= 2
+
+
 def test_a_command_shows_the_error_of_a_step_that_the_leading_agent_keeps_trying(migrated, monkeypatch):
     poll_quickly(monkeypatch)
     m, lines = migrated("dual-write"), []
     denial = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, "/controller", times=0))
     m._stages.nodes.on_restart = lambda _: setattr(denial, "times", math.inf)
-
-    async def use(set_goal):
-        while not any("ERROR" in line and "NO_AUTH" in line for line in lines):
-            assert (await set_goal(timeout_s=2, reporter=lines.append)).outcome == "timed-out"
-
-    with_agents(m._stages.nodes, use, "back")
+    with_agents(m._stages.nodes, partial(time_out_until_an_error_names, ["NO_AUTH"], lines), "back")
     assert "resolve each ERROR above" in lines[-1]
 
 
@@ -124,12 +128,7 @@ def test_a_command_shows_why_the_proof_of_the_leading_agent_fails(migrated, monk
     m, lines = migrated("dual-write"), []
     m.controller.on(api, error=error, times=None)
     m.controller.restart()
-
-    async def use(set_goal):
-        while not any("ERROR" in line and all(word in line for word in words) for line in lines):
-            assert (await set_goal(timeout_s=3, reporter=lines.append)).outcome == "timed-out"
-
-    with_agents(m._stages.nodes, use)
+    with_agents(m._stages.nodes, partial(time_out_until_an_error_names, words, lines))
 
 
 @pytest.fixture
